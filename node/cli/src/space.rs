@@ -6,6 +6,7 @@ use super::layout::Part::{Each, Line, Stack, Table};
 use super::layout::{Column, Layout, left, right};
 use super::output::{Format, KeyFormat};
 use clap::Args;
+use flotilla_access::random_bytes;
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::words::counted;
@@ -15,8 +16,6 @@ use std::time::{Duration, Instant};
 
 /// The pause between two queries for the nodes' results.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The time by which the delays of two queries may differ.
-const AGE_MARGIN: Duration = Duration::from_millis(250);
 /// The interval at which a long measurement reports its progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of prefixes in the table. The other formats list all that the nodes report.
@@ -107,11 +106,12 @@ async fn measure(
     };
     let started = Instant::now();
     let mut reported = started;
-    // pace: A node compares ages when a query arrives. Without this margin, a slow query would make it measure again.
-    tokio::time::sleep(AGE_MARGIN).await;
+    let id = Some(u64::from_le_bytes(random_bytes()));
     loop {
         let query = SpaceQuery {
             within: within.to_vec(),
+            id,
+            // A node of 0.1.4 ignores the ID, and may measure a second time if a query is slow.
             max_age_ms: Some(started.elapsed().as_millis() as u64),
             is_exact: !arguments.quick,
             with_keys: true,

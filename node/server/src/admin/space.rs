@@ -44,6 +44,10 @@ const REUSE_MIN: Duration = Duration::from_secs(10);
 const REUSE_FACTOR: u32 = 200;
 /// The factor that applies instead once the node leads other ranges, or their size has changed by a tenth.
 const OUTDATED_REUSE_FACTOR: u32 = 10;
+/// The page's next measurement waits this many times as long as the last one took, within the two limits.
+const PAUSE_FACTOR: u32 = 4;
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The parameters of a query for a node's [`Space`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +58,9 @@ pub struct SpaceQuery {
     /// The greatest age of an acceptable result. With `None`, the node returns its latest result, and decides itself
     /// when to measure again.
     pub max_age_ms: Option<u64>,
+    /// The ID that a command repeats in all its queries. It accepts a result that one of them has started, whatever
+    /// its age. Queries without an ID, such as those of the page, start a measurement only after a pause.
+    pub id: Option<u64>,
     /// Whether the node must read every key, however long that takes.
     pub is_exact: bool,
     /// Whether the result names prefixes and keys.
@@ -72,6 +79,8 @@ struct MeasurementState {
 }
 
 struct Measurement {
+    /// The ID of the query that has started the measurement.
+    id: Option<u64>,
     within: Vec<u8>,
     begun: Instant,
     took: Duration,
@@ -99,7 +108,14 @@ impl Measurement {
             None if is_unchanged => (self.took * REUSE_FACTOR).max(REUSE_MIN),
             None => self.took * OUTDATED_REUSE_FACTOR,
         };
-        self.begun.elapsed() <= max_age && !(query.is_exact && self.space.is_estimate)
+        let is_own = query.id.is_some() && query.id == self.id;
+        (is_own || self.begun.elapsed() <= max_age) && !(query.is_exact && self.space.is_estimate)
+    }
+
+    /// Returns `true` if `query` must not start another measurement yet, because this one has only just ended.
+    fn delays(&self, query: &SpaceQuery) -> bool {
+        let pause = (self.took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
+        query.id.is_none() && self.begun.elapsed() < self.took + pause
     }
 }
 
@@ -134,7 +150,8 @@ impl Overview {
                 is_outdated: query.max_age_ms.is_none() && latest.led.ranges != led.ranges,
                 ..latest.space.clone()
             });
-        if !suffices && !state.is_running {
+        let is_delayed = state.results.back().is_some_and(|last| last.delays(query));
+        if !suffices && !state.is_running && !is_delayed {
             state.is_running = true;
             let this = self.clone();
             let query = query.clone();
@@ -175,6 +192,7 @@ impl Overview {
             state.results.pop_front();
         }
         state.results.push_back(Measurement {
+            id: query.id,
             within: query.within,
             begun,
             took: begun.elapsed(),
@@ -250,6 +268,7 @@ mod tests {
             bytes,
         };
         let estimate = Measurement {
+            id: None,
             within: Vec::new(),
             begun: Instant::now().checked_sub(Duration::from_secs(2)).unwrap(),
             took: Duration::from_millis(100),
@@ -269,5 +288,38 @@ mod tests {
             },
             &led(1, 1000)
         ));
+    }
+
+    /// Returns a result of the query `id`, which took a second and ended `seconds` ago.
+    fn ended(id: u64, seconds: u64) -> Measurement {
+        Measurement {
+            id: Some(id),
+            within: Vec::new(),
+            begun: Instant::now()
+                .checked_sub(Duration::from_secs(seconds + 1))
+                .unwrap(),
+            took: Duration::from_secs(1),
+            led: LedRanges {
+                ranges: Vec::new(),
+                bytes: 0,
+            },
+            space: Space::default(),
+        }
+    }
+
+    #[test]
+    fn a_command_accepts_its_own_result_at_any_age_and_only_the_page_must_pause() {
+        let newest = |id| SpaceQuery {
+            id,
+            max_age_ms: Some(0),
+            ..SpaceQuery::default()
+        };
+        let result = ended(7, 1);
+        assert!(result.suffices(&newest(Some(7)), &result.led));
+        assert!(
+            !result.suffices(&newest(Some(8)), &result.led) && !result.suffices(&newest(None), &result.led)
+        );
+        assert!(result.delays(&newest(None)) && !result.delays(&newest(Some(8))));
+        assert!(!ended(7, 5).delays(&newest(None)));
     }
 }
