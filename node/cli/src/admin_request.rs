@@ -6,9 +6,10 @@
 
 use super::connect::{ConnectArguments, failure, with_client};
 use super::inquire::source;
-use super::layout::Part::{Each, Line};
-use super::layout::{Layout, Style};
-use super::output::{self, Format};
+use super::layout::Layout;
+use super::layout::Part::Line;
+use super::output::Format;
+use super::wait::poll;
 use clap::Args;
 use flotilla_client::internal::protocol::RangeRow;
 use flotilla_client::{Client, Error};
@@ -20,13 +21,10 @@ use flotilla_placement::ClusterState;
 use flotilla_placement::admin::{
     AdminRequest, Change, Channel, SubmittedRequest, operation_of, submit, weigh,
 };
-use flotilla_server::admin::documents::{Document, GLANCE, not_understood};
+use flotilla_server::admin::documents::{GLANCE, not_understood};
 use serde::Serialize;
 use serde_json::json;
 use std::time::{Duration, Instant};
-
-/// The time for which `--wait` keeps polling while it gets only retryable errors.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between two reads of a cluster state that is about to change.
 const SETTLE_PAUSE: Duration = Duration::from_millis(50);
@@ -69,22 +67,8 @@ impl WaitArguments {
     pub(super) async fn until<T>(
         &self,
         pause: Duration,
-        mut look: impl AsyncFnMut() -> Result<Option<T>, Failure>,
+        look: impl AsyncFnMut() -> Result<Option<T>, Failure>,
     ) -> Result<Result<T, WaitEnd>, Failure> {
-        let looking = async {
-            let mut heard = Instant::now();
-            loop {
-                match look().await {
-                    Ok(Some(end)) => return Ok(end),
-                    Ok(None) => heard = Instant::now(),
-                    // Retry, because the connected node may be the one that is stopping.
-                    Err(failure) if failure.code.is_retryable() && heard.elapsed() < RETRY_TIMEOUT => {}
-                    Err(failure) => return Err(failure),
-                }
-                // pace: The change is not complete yet, so wait before polling again.
-                tokio::time::sleep(pause).await;
-            }
-        };
         let limit = async {
             match self.wait.flatten() {
                 // pace: This sleep implements the time limit of `--wait`.
@@ -93,7 +77,7 @@ impl WaitArguments {
             }
         };
         tokio::select! {
-            end = looking => end.map(Ok),
+            end = poll(pause, None, look) => Ok(end?.ok_or(WaitEnd::TimedOut)),
             () = limit => Ok(Err(WaitEnd::TimedOut)),
             _ = tokio::signal::ctrl_c() => Ok(Err(WaitEnd::Interrupted)),
         }
@@ -110,13 +94,11 @@ pub(super) enum WaitEnd {
 impl WaitEnd {
     /// Returns the failure that gives this reason, followed by the `consequence` for the change.
     pub(super) fn failure(self, consequence: &str) -> Failure {
-        match self {
-            WaitEnd::TimedOut => Failure::new(Code::TimedOut, format!("the wait timed out: {consequence}")),
-            WaitEnd::Interrupted => Failure::new(
-                Code::Interrupted,
-                format!("the wait was interrupted: {consequence}"),
-            ),
-        }
+        let (code, ending) = match self {
+            WaitEnd::TimedOut => (Code::TimedOut, "timed out"),
+            WaitEnd::Interrupted => (Code::Interrupted, "was interrupted"),
+        };
+        Failure::new(code, format!("the wait {ending}: {consequence}"))
     }
 }
 
@@ -275,18 +257,14 @@ impl AcceptedRequest {
     /// it instead.
     pub(super) fn show(&self, will_wait: bool, output: Format) {
         if output != Format::Json || !will_wait {
-            output::print(&self.render(&[Each("items", ACCEPTED)], output));
+            output.print("OrderList", json!(self), ACCEPTED);
         }
     }
 
     /// Prints the outcome after `--wait` has completed.
     pub(super) fn show_end(mut self, outcome: String, output: Format) {
         self.outcome = Some(outcome);
-        output::print(&self.render(&[Line("{items.0.outcome}")], output));
-    }
-
-    fn render(&self, layout: Layout, output: Format) -> String {
-        Style::from(output).render(&Document::new("OrderList", [json!(self)]).json, layout)
+        output.print("OrderList", json!(self), &[Line("{outcome}")]);
     }
 }
 
@@ -350,15 +328,15 @@ mod tests {
         let text = [Format::Table, Format::Json].map(|output| {
             let shown = all
                 .iter()
-                .map(|given| given.render(&[Each("items", ACCEPTED)], output));
+                .map(|given| output.render("OrderList", [json!(given)], ACCEPTED));
             shown.collect::<Vec<_>>().join("\n\n")
         });
         let outcome = Some("operation 12 is done: added as a voter".to_owned());
         let ended = AcceptedRequest {
             outcome,
             ..given(false, true, Some(12))
-        }
-        .render(&[], Format::Json);
+        };
+        let ended = Format::Json.render("OrderList", [json!(ended)], &[]);
         golden(
             "admin_request.txt",
             &[&text[0], &text[1], &ended].map(String::as_str).join("\n\n"),

@@ -1,7 +1,7 @@
 //! The arguments and the connections that `backup`, `restore`, `export` and `import` share.
 
 use super::connect::{ConnectArguments, connect_with};
-use super::inquire;
+use super::inquire::source;
 use super::output::KeyFormat;
 use super::upgrade::usable_level;
 use bytes::Bytes;
@@ -67,7 +67,7 @@ impl KeyArguments {
 
     /// Decodes a prefix of the chosen database.
     pub(super) fn decode(&self, text: &str) -> Result<Bytes, Failure> {
-        let prefix = self.key_format.argument(text)?;
+        let prefix = self.key_format.key_argument(text)?;
         if self.database.unwrap_or(0) == 0 && prefix.starts_with(DATABASE_PREFIX) {
             let message = format!("the prefix `{text}` is reserved for databases other than 0");
             return Err(Failure::new(Code::Usage, message).hint("choose the database with --database"));
@@ -135,7 +135,9 @@ pub(super) async fn interruptible<T>(
 
 /// Returns for each node the bytes that it can write before it refuses writes, or `u64::MAX` if it does not report them.
 pub(super) async fn free_bytes(cluster: &Cluster) -> Result<Vec<u64>, Failure> {
-    let responses = inquire::through::<Stats>(&cluster.client(), &Question::Stats).await?;
+    let responses = source(&cluster.client())
+        .inquire::<Stats>(&Question::Stats)
+        .await?;
     let rooms = responses.into_values().map(|stats| stats.ok()?.room_bytes);
     Ok(rooms.map(|room| room.unwrap_or(u64::MAX)).collect())
 }
@@ -155,14 +157,13 @@ pub(super) async fn limits(cluster: &Cluster) -> Result<Limits, Failure> {
     })
 }
 
-/// Returns the smallest `split.bytes` among the nodes that respond.
-pub(super) async fn split_bytes(cluster: &Cluster) -> Result<u64, Failure> {
-    least_options(cluster).await?("split.bytes")
-}
-
 /// Returns a function that gives the smallest value of a numeric option among the nodes that respond.
-async fn least_options(cluster: &Cluster) -> Result<impl Fn(&str) -> Result<u64, Failure>, Failure> {
-    let responses = inquire::through::<Vec<Setting>>(&cluster.client(), &Question::Options).await?;
+pub(super) async fn least_options(
+    cluster: &Cluster,
+) -> Result<impl Fn(&str) -> Result<u64, Failure>, Failure> {
+    let responses = source(&cluster.client())
+        .inquire::<Vec<Setting>>(&Question::Options)
+        .await?;
     Ok(move |key: &str| {
         let settings = responses
             .values()

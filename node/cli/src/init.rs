@@ -3,7 +3,9 @@
 mod if_new;
 
 use super::connect::{ConnectArguments, connect_with, failure, runtime};
-use super::output::{self, Format, json_list};
+use super::layout::Part::Line;
+use super::output::Format;
+use super::wait::poll;
 use clap::Args;
 use flotilla_client::{Client, ClientOptions, Error};
 use flotilla_config::exit::{Code, Failure};
@@ -20,6 +22,9 @@ const GLANCE: Duration = Duration::from_millis(300);
 /// The time to wait for the node to join a cluster that another node has just bootstrapped. A node tries to
 /// join once a second.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+const RESULT: &str = "{isNew?}initialized the cluster; add more nodes with `flotilla start --join HOST:PORT`, using \
+    this node's address|the node already belongs to a cluster: nothing was changed";
 
 #[derive(Debug, Args)]
 pub(super) struct InitArguments {
@@ -39,7 +44,7 @@ pub(super) fn run(arguments: &InitArguments, output: Format) -> Result<(), Failu
     } else {
         runtime()?.block_on(init(&arguments.connection))?
     };
-    output::print(&render(is_new, output));
+    output.print("ClusterInitList", json!({ "isNew": is_new }), &[Line(RESULT)]);
     Ok(())
 }
 
@@ -83,30 +88,24 @@ async fn wait_until_ready(
 ) -> Result<(), Failure> {
     // The node waits for its clients to disconnect before it starts as a member.
     drop(node);
-    while !is_ready(connection, deadline).await? {
-        if Instant::now() >= deadline {
-            let why = "the cluster was initialized, but the node is not ready yet";
-            return Err(
-                Failure::new(Code::NotHealthy, why).hint("run `flotilla status` to see when it is ready")
-            );
-        }
-        tokio::time::sleep(RETRY).await; // pace: The node's readiness is polled, so wait before asking again.
-    }
-    Ok(())
+    let look = async || {
+        let hint = "the cluster was initialized: check the node's log, and run `flotilla status`";
+        let node = reach(connection, deadline).await.map_err(|why| why.hint(hint))?;
+        Ok(node.status().await.is_ok_and(|status| status.ready).then_some(()))
+    };
+    let limit = deadline.saturating_duration_since(Instant::now());
+    poll(RETRY, Some(limit), look).await?.ok_or_else(|| {
+        let why = "the cluster was initialized, but the node is not ready yet";
+        Failure::new(Code::NotHealthy, why).hint("run `flotilla status` to see when it is ready")
+    })
 }
 
 /// Returns `true` if the node joins a cluster within `JOIN_TIMEOUT` and before `deadline`, as a node started
 /// with `--join` does.
 async fn joins_soon(node: &Client, deadline: Instant) -> bool {
-    let deadline = deadline.min(Instant::now() + JOIN_TIMEOUT);
-    while node.status().await.is_err() {
-        if Instant::now() >= deadline {
-            return false;
-        }
-        // pace: The node needs time to join, so wait before asking for its status again.
-        tokio::time::sleep(RETRY).await;
-    }
-    true
+    let limit = JOIN_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
+    let look = async || Ok(node.status().await.ok());
+    matches!(poll(RETRY, Some(limit), look).await, Ok(Some(_)))
 }
 
 /// Returns the address of another node that already belongs to a cluster, if there is one. The candidates are
@@ -123,26 +122,13 @@ async fn member_elsewhere(options: ClientOptions) -> Option<String> {
         }
         let options = ClientOptions::new([&endpoint], options.tls.clone());
         let ask = async move {
-            Client::connect(options)
-                .await
-                .ok()?
-                .status()
-                .await
-                .ok()
-                .map(|_| endpoint)
+            let client = Client::connect(options).await.ok()?;
+            client.status().await.is_ok().then_some(endpoint)
         };
         asked.spawn(tokio::time::timeout(GLANCE, ask));
     }
     let members = asked.join_all().await;
     members.into_iter().flatten().flatten().next()
-}
-
-async fn is_ready(connection: &ConnectArguments, deadline: Instant) -> Result<bool, Failure> {
-    let hint = "the cluster was initialized: check the node's log, and run `flotilla status`";
-    let node = reach(connection, deadline)
-        .await
-        .map_err(|failure| failure.hint(hint))?;
-    Ok(node.status().await.is_ok_and(|status| status.ready))
 }
 
 /// Connects to the node. Retries until `deadline`, because the node may still be starting.
@@ -154,14 +140,5 @@ async fn reach(connection: &ConnectArguments, deadline: Instant) -> Result<Clien
         }
         // pace: The node may still be starting, so wait before connecting again.
         tokio::time::sleep(RETRY).await;
-    }
-}
-
-fn render(is_new: bool, output: Format) -> String {
-    let founded = "initialized the cluster; add more nodes with `flotilla start --join HOST:PORT`, using this node's address";
-    match (output, is_new) {
-        (Format::Json, _) => json_list("ClusterInitList", vec![json!({ "isNew": is_new })]),
-        (_, true) => founded.to_owned(),
-        (_, false) => "the node already belongs to a cluster: nothing was changed".to_owned(),
     }
 }

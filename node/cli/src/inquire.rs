@@ -4,13 +4,11 @@
 use super::connect::{ConnectArguments, failure, with_client};
 use super::layout::{Layout, Style};
 use super::output;
-use flotilla_client::Client;
+use flotilla_client::{Client, Tls};
 use flotilla_config::exit::Failure;
 use flotilla_server::admin::documents::{
     Document, DocumentRequest, Query, RemoteSource, Source, not_understood,
 };
-use flotilla_server::admin::inquiry::{Question, Responses};
-use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// The time that a node may need for a document beyond two requests in a row, for example in order to confirm a
@@ -19,19 +17,12 @@ const BUILD_TIME_MAX: Duration = Duration::from_secs(7);
 
 /// Returns the source of the facts that the connected node knows.
 pub(super) fn source(client: &Client) -> Source {
-    Source::Remote(RemoteSource {
-        client: client.clone(),
-        failure,
-        tls: None,
-    })
+    remote(client, None)
 }
 
-/// Sends `question` to all nodes through the connected one, and returns their responses.
-pub(super) async fn through<T: DeserializeOwned>(
-    client: &Client,
-    question: &Question,
-) -> Result<Responses<T>, Failure> {
-    source(client).inquire(question).await
+fn remote(client: &Client, tls: Option<Tls>) -> Source {
+    let client = client.clone();
+    Source::Remote(RemoteSource { client, failure, tls })
 }
 
 /// Returns the connected node's answer to `query`.
@@ -55,27 +46,19 @@ pub(super) async fn fetch(
         Ok(response) => serde_json::from_slice(&response).map_err(|_| not_understood())?,
         // During a rolling upgrade, the node may be older than this command, and still provide all the facts.
         Err(error) if error.is_unsupported() => {
-            let tls = Some(connection.resolve()?.tls);
-            let source = Source::Remote(RemoteSource {
-                client: client.clone(),
-                failure,
-                tls,
-            });
+            let source = remote(client, Some(connection.resolve()?.tls));
             request.document.answer(&source).await
         }
         Err(error) => Err(failure(error)),
     }
 }
 
-/// Connects, and prints the answer to `query`.
-pub(super) fn show(
-    connection: &ConnectArguments,
-    query: &Query,
-    layout: Layout,
-    style: impl Into<Style>,
-) -> Result<(), Failure> {
-    let document = with_client(connection, async |client| fetch(client, connection, query).await)?;
-    print(document, layout, style)
+impl ConnectArguments {
+    /// Connects, and prints the answer to `query`.
+    pub(super) fn show(&self, query: &Query, layout: Layout, style: impl Into<Style>) -> Result<(), Failure> {
+        let document = with_client(self, async |client| fetch(client, self, query).await)?;
+        print(document, layout, style)
+    }
 }
 
 /// Prints `document` with its remarks, and returns its failure if it has one.

@@ -9,13 +9,16 @@
 //! | `{lost?}` | Nothing, but requires a value other than `false`, 0 and an empty text or list. |
 //! | `{state=live?}` | Nothing, but requires this text. |
 //! | `node {leader}\|none` | The first alternative whose requirements hold, and none of whose values is null. |
+//! | `role [{role}\|-]` | A template of its own between the brackets, or nothing if it does not fit. |
 //!
 //! If no alternative fits, a line is left out and a cell is empty. The values are never parsed as templates.
 
-use super::output::{self, Align, Format, KeyFormat, escape_direction_marks};
+use super::output::{self, Format, KeyFormat, escape_direction_marks};
+use comfy_table::{CellAlignment, Table, presets};
 use flotilla_placement::words::{counted, size};
 use flotilla_range::time::{age, wall_clock};
 use flotilla_server::admin::backups::interval;
+use flotilla_server::admin::documents::Document;
 use indicatif::HumanBytes;
 use serde_json::Value;
 
@@ -23,7 +26,7 @@ use serde_json::Value;
 pub(crate) type Layout = &'static [Part];
 
 /// A part of a layout. A path selects the elements of a list, or a single value unless that is null. It may end in
-/// a requirement, as in `items where kind=tag`.
+/// a requirement, as in `items where kind=tag`, or in `.*` for the values of a map.
 pub(crate) enum Part {
     /// The line with this template.
     Line(&'static str),
@@ -42,7 +45,7 @@ pub(crate) enum Part {
 pub(crate) struct Column {
     header: &'static str,
     template: &'static str,
-    align: Align,
+    align: CellAlignment,
     is_wide: bool,
     is_optional: bool,
 }
@@ -52,7 +55,7 @@ pub(crate) const fn left(header: &'static str, template: &'static str) -> Column
     Column {
         header,
         template,
-        align: Align::Left,
+        align: CellAlignment::Left,
         is_wide: false,
         is_optional: false,
     }
@@ -61,7 +64,7 @@ pub(crate) const fn left(header: &'static str, template: &'static str) -> Column
 /// Creates a right-aligned column.
 pub(crate) const fn right(header: &'static str, template: &'static str) -> Column {
     Column {
-        align: Align::Right,
+        align: CellAlignment::Right,
         ..left(header, template)
     }
 }
@@ -94,6 +97,16 @@ pub(crate) struct Style {
 }
 
 impl Format {
+    /// Returns the document of `kind` with these `items` as JSON, or else the text of `layout` for each item.
+    pub(crate) fn render(self, kind: &str, items: impl IntoIterator<Item = Value>, layout: Layout) -> String {
+        Style::from(self).render(&Document::new(kind, items).json, &[Part::Each("items", layout)])
+    }
+
+    /// Prints the document of `kind` that has only `item`, as [`Format::render`] returns it.
+    pub(crate) fn print(self, kind: &str, item: Value, layout: Layout) {
+        output::print(&self.render(kind, [item], layout));
+    }
+
     /// Returns the style with this format and the given encoding of keys.
     pub(crate) fn with_keys(self, keys: KeyFormat) -> Style {
         Style {
@@ -112,14 +125,15 @@ impl From<Format> for Style {
 
 impl Style {
     /// Returns `document` as JSON or as the text of `layout`, without a final newline.
-    pub(crate) fn render(self, document: &Value, layout: Layout) -> String {
+    pub(crate) fn render(self, document: &Value, layout: &[Part]) -> String {
         match self.format {
             Format::Json => document.to_string(),
             Format::Table | Format::Wide => self.lines(document, layout).join("\n"),
         }
     }
 
-    fn lines(self, scope: &Value, layout: Layout) -> Vec<String> {
+    fn lines(self, scope: &Value, layout: &[Part]) -> Vec<String> {
+        let is_empty = |path| select(scope, path).next().is_none();
         let mut lines = Vec::new();
         for part in layout {
             match *part {
@@ -127,22 +141,18 @@ impl Style {
                 Part::Each(path, layout) => {
                     lines.extend(select(scope, path).flat_map(|it| self.lines(it, layout)))
                 }
-                Part::TableOr(path, _, empty) if select(scope, path).next().is_none() => {
-                    lines.extend(self.lines(scope, empty))
-                }
+                Part::TableOr(path, _, empty) if is_empty(path) => lines.extend(self.lines(scope, empty)),
                 Part::Table(path, columns) | Part::TableOr(path, columns, _) => {
                     lines.push(self.table(scope, &[(path, columns)]))
                 }
-                Part::Stack(tables)
-                    if tables
-                        .iter()
-                        .all(|(path, _)| select(scope, path).next().is_none()) => {}
+                Part::Stack(tables) if tables.iter().all(|(path, _)| is_empty(path)) => {}
                 Part::Stack(tables) => lines.push(self.table(scope, tables)),
             }
         }
         lines
     }
 
+    /// Returns one table with the rows at several paths, without borders, trailing spaces or a final newline.
     fn table(self, scope: &Value, tables: &[(&str, &[Column])]) -> String {
         let mut rows: Vec<Vec<String>> = Vec::new();
         for (path, columns) in tables {
@@ -154,22 +164,37 @@ impl Style {
         let mut shown = Vec::from_iter(tables[0].1.iter().enumerate());
         shown.retain(|(_, column)| !column.is_wide || self.format == Format::Wide);
         shown.retain(|(index, column)| !column.is_optional || rows.iter().any(|row| !row[*index].is_empty()));
-        let headers = Vec::from_iter(shown.iter().map(|(_, column)| (column.header, column.align)));
-        let cells = |row: &Vec<String>| shown.iter().map(|(index, _)| row[*index].clone()).collect();
-        output::table(&headers, rows.iter().map(cells).collect())
+        let mut table = Table::new();
+        table.load_style(presets::NOTHING);
+        table.set_header(shown.iter().map(|(_, column)| column.header));
+        for row in &rows {
+            table.add_row(shown.iter().map(|(index, _)| &row[*index]));
+        }
+        for (rendered, (_, column)) in table.column_iter_mut().zip(&shown) {
+            rendered.set_padding((0, 2)).set_cell_alignment(column.align);
+        }
+        table.trim_fmt()
     }
 
     /// Returns the text of the first alternative of `template` that fits `scope`.
     fn fill(self, scope: &Value, template: &str) -> Option<String> {
-        template.split('|').find_map(|mut rest| {
+        let mut is_in_brackets = false;
+        let mut alternatives = template.split(|c| {
+            is_in_brackets ^= c == '[' || c == ']';
+            c == '|' && !is_in_brackets
+        });
+        alternatives.find_map(|mut rest| {
             let mut text = String::new();
-            while let Some((literal, tail)) = rest.split_once('{') {
-                let (field, tail) = tail.split_once('}').expect("a template closes its braces");
-                text += literal;
-                if let Some(requirement) = field.strip_suffix('?') {
+            while let Some(at) = rest.find(['{', '[']) {
+                let end = if rest[at..].starts_with('[') { ']' } else { '}' };
+                let (inner, tail) = rest[at + 1..].split_once(end).expect("a template is balanced");
+                text += &rest[..at];
+                if end == ']' {
+                    text.extend(self.fill(scope, inner));
+                } else if let Some(requirement) = inner.strip_suffix('?') {
                     holds(scope, requirement).then_some(())?;
                 } else {
-                    let (path, style) = field.split_once(':').unwrap_or((field, ""));
+                    let (path, style) = inner.split_once(':').unwrap_or((inner, ""));
                     text += &escape_direction_marks(&self.format(find(scope, path)?, style));
                 }
                 rest = tail;
@@ -188,14 +213,13 @@ impl Style {
         match style.split_once(' ').unwrap_or((style, "")) {
             ("", _) => plain(value, ","),
             ("list", _) => plain(value, ", "),
+            ("clauses", _) => plain(value, "; "),
             ("count", "") => whole.to_string(),
             ("count", noun) => counted(whole as usize, noun),
             ("fixed", digits) => format!("{real:.*}", digits.parse().unwrap_or(0)),
             ("percent", digits) => format!("{:.*}%", digits.parse().unwrap_or(0), real * 100.0),
-            ("access", _) if *value == true => {
-                "strict: certificates that no user names are denied".to_owned()
-            }
-            ("access", _) => "open: certificates that no user names are admins".to_owned(),
+            ("access", _) if *value == true => "strict: certificates that no user names are denied".into(),
+            ("access", _) => "open: certificates that no user names are admins".into(),
             ("bytes", _) => HumanBytes(whole).to_string(),
             ("size", _) => size(whole),
             ("mebibytes", _) if whole >> 30 >= 10 => format!("{}GiB", whole >> 30),
@@ -214,7 +238,8 @@ impl Style {
             ("bound", _) if value["utf8"] == "" => "-".to_owned(),
             ("key" | "bound", _) if value["hidden"] == true => plain(&value["utf8"], ""),
             ("key" | "bound", _) => self.keys.show_stored(&bytes(value)),
-            ("data", _) => self.keys.show(&bytes(value)),
+            ("data", _) if value.is_object() => self.keys.show(&bytes(value)),
+            ("data", _) => plain(value, ","),
             _ => unreachable!("a template has the unknown style `{style}`"),
         }
     }
@@ -251,15 +276,13 @@ fn find<'a>(scope: &'a Value, path: &str) -> Option<&'a Value> {
 
 fn select<'a>(scope: &'a Value, path: &'a str) -> impl Iterator<Item = &'a Value> {
     let (path, requirement) = path.split_once(" where ").unwrap_or((path, ""));
-    let elements = find(scope, path).map(|value| {
-        value
-            .as_array()
-            .map_or(std::slice::from_ref(value), Vec::as_slice)
-    });
-    elements
-        .into_iter()
-        .flatten()
-        .filter(move |it| requirement.is_empty() || holds(it, requirement))
+    let elements = match find(scope, path.trim_end_matches(".*")) {
+        Some(Value::Array(list)) => list.iter().collect(),
+        Some(Value::Object(map)) if path.ends_with(".*") => map.values().collect(),
+        single => Vec::from_iter(single),
+    };
+    let elements = elements.into_iter();
+    elements.filter(move |it| requirement.is_empty() || holds(it, requirement))
 }
 
 fn holds(scope: &Value, requirement: &str) -> bool {
@@ -293,6 +316,29 @@ mod tests {
             { "state": "down", "lost": false, "id": 4, "leader": null },
         ] });
         assert_eq!(text(LAYOUT, &items), "up\nlost 2\nnode 3");
+    }
+
+    #[test]
+    fn brackets_limit_the_alternatives_and_requirements_inside_them() {
+        const LAYOUT: Layout = &[Each(
+            "all.*",
+            &[Line("[{dry?}would add|added] {n}[, without {old}]|nothing")],
+        )];
+        let document = json!({ "all": { "a": { "dry": true, "n": 1 }, "b": { "n": 2, "old": 3 }, "c": {} } });
+        assert_eq!(
+            text(LAYOUT, &document),
+            "would add 1\nadded 2, without 3\nnothing"
+        );
+    }
+
+    #[test]
+    fn tables_align_numbers_and_leave_no_blanks() {
+        const COLUMNS: &[Column] = &[left("KEY", "{0}"), right("BYTES", "{1}"), left("END", "{2}")];
+        let rows = json!([["a", 1], ["long key", 1024, "z"]]);
+        assert_eq!(
+            text(&[Part::Table("", COLUMNS)], &rows),
+            "KEY       BYTES  END\na             1\nlong key   1024  z"
+        );
     }
 
     #[test]

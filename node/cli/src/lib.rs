@@ -38,7 +38,6 @@ mod ops;
 mod output;
 mod profile;
 mod range;
-mod range_table;
 mod repair_clock;
 mod restore;
 mod revoke;
@@ -55,6 +54,7 @@ mod txn;
 mod upgrade;
 mod user;
 mod version;
+mod wait;
 mod watch;
 
 use clap::error::ErrorKind;

@@ -7,6 +7,7 @@ use super::connect::with_client;
 use super::inquire::source;
 use super::node_name::NodeName;
 use super::output::Format;
+use super::wait::show_change;
 use clap::{Args, Subcommand};
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
@@ -116,11 +117,7 @@ pub(super) fn run(command: &NodeAdminCommand, output: Format) -> Result<(), Fail
         NodeAdminCommand::Label { arguments, labels } => {
             let request = AdminRequest::Label {
                 node: arguments.id()?,
-                labels: labels
-                    .iter()
-                    .flatten()
-                    .map(|(name, value)| (name.clone(), value.clone()))
-                    .collect(),
+                labels: labels.iter().flat_map(Labels::clone).collect(),
             };
             return admin_request::run(&request, &arguments.request, output);
         }
@@ -194,7 +191,7 @@ async fn begin(
     if !wait.is_asked() {
         return Ok(());
     }
-    let mut shown = String::new();
+    let mut shown = None;
     let look = async || {
         let cluster_state = source(client).cluster_state().await?;
         let short = cluster_state
@@ -205,11 +202,8 @@ async fn begin(
             Some(short) if action != NodeAction::Drain => format!("{left}; {short}"),
             _ => left,
         });
-        if let Some(left) = left.as_ref().filter(|left| **left != shown) {
-            output.remark(left);
-            shown.clone_from(left);
-        }
-        Ok(left.is_none().then_some(()))
+        show_change(&mut shown, left, output);
+        Ok(shown.is_none().then_some(()))
     };
     // Another node may have failed since the drain was accepted, so this one may be needed for a majority again.
     let drained = format!("leads no ranges; run `flotilla node safe-to-stop {node}` before you stop it");
@@ -246,22 +240,18 @@ fn unfinished_hint(node: u64, action: NodeAction) -> String {
 /// Describes the leaderships and replicas that the node must still give up for `action`. Returns `None` if
 /// the action is complete, and an error if the node is no longer in the state that the action set.
 fn left(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<Option<String>, Failure> {
-    let ranges = cluster_state.ranges.iter();
     // Count leadership transfers to the node that are in flight, because the current leader may not know
     // about the drain yet.
     let is_coming = |range: u64| {
         let mut planned = cluster_state.running.iter().map(|operation| &operation.planned);
         planned.any(|it| (it.kind, it.group.0, it.node.0) == (OperationKind::TransferLeader, range, id))
     };
-    let led: Vec<u64> = ranges
-        .clone()
-        .filter(|(number, range)| range.leader == Some(id) || is_coming(**number))
-        .map(|(range, _)| *range)
-        .collect();
-    let held: Vec<u64> = ranges
-        .filter(|(_, range)| range.homes.contains(&id))
-        .map(|(range, _)| *range)
-        .collect();
+    let mut led = Vec::new();
+    let mut held = Vec::new();
+    for (&number, range) in &cluster_state.ranges {
+        led.extend((range.leader == Some(id) || is_coming(number)).then_some(number));
+        held.extend(range.homes.contains(&id).then_some(number));
+    }
     match (action, cluster_state.nodes.get(&id).map(|node| node.state)) {
         (NodeAction::Drain, Some(NodeState::Draining)) if led.is_empty() => Ok(None),
         (NodeAction::Drain, Some(NodeState::Draining)) => {

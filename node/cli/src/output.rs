@@ -1,15 +1,11 @@
-//! Renders results as tables or JSON, and prints them.
-//!
-//! The rendering functions are pure. Only the functions at the end of the file write to stdout and stderr.
+//! Declares the formats of results and of keys, and writes to stdout and stderr. `layout.rs` renders the results.
 
 use clap::ValueEnum;
-use comfy_table::{CellAlignment, Table, presets};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_router::slow::{escape, escape_key};
-use flotilla_server::admin::documents::Document;
 pub(crate) use flotilla_server::admin::documents::json_bytes;
-use flotilla_server::admin::key_text::{stored_key, unescape};
-use serde_json::{Value, json};
+use flotilla_server::admin::key_text::{split_database, stored_key, unescape};
+use serde_json::json;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
 
@@ -26,14 +22,6 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// Returns `text`, or for JSON the document of `kind` that has only `item`.
-    pub(crate) fn render(self, text: &str, kind: &str, item: Value) -> String {
-        match self {
-            Format::Table | Format::Wide => text.to_owned(),
-            Format::Json => json_list(kind, vec![item]),
-        }
-    }
-
     /// Prints a note on stderr unless the format is JSON, with which programs expect only an error document there.
     pub(crate) fn remark(self, text: &str) {
         if self != Format::Json {
@@ -90,6 +78,20 @@ impl KeyFormat {
             .map_err(|problem| Failure::new(Code::Usage, problem).hint(hint))
     }
 
+    /// Decodes the argument for a key or a prefix within one database. Rejects the form `\dbN:KEY` in which other
+    /// commands print keys, because its literal text would name another key.
+    pub(crate) fn key_argument(self, text: &str) -> Result<Vec<u8>, Failure> {
+        if let (KeyFormat::Auto | KeyFormat::Escaped, Some((number, key))) = (self, split_database(text)) {
+            let message = format!("`{text}` names a database, but this command takes that from --database");
+            let hint = format!(
+                "pass `{key}` with --database {}, or add --key-format utf8 if the key really starts with \\db{number}:",
+                number.number()
+            );
+            return Err(Failure::new(Code::Usage, message).hint(hint));
+        }
+        self.argument(text)
+    }
+
     /// Decodes arguments as [`KeyFormat::read_stored`] does, but returns a usage error if one is malformed.
     pub(crate) fn stored_arguments(self, texts: &[String]) -> Result<Vec<Vec<u8>>, Failure> {
         let keys: Result<_, _> = texts.iter().map(|text| self.read_stored(text)).collect();
@@ -130,39 +132,6 @@ pub(crate) fn escape_direction_marks(text: &str) -> String {
     escaped
 }
 
-/// Returns the JSON document for a result, which is a list of `items` of the given `kind`.
-pub(crate) fn json_list(kind: &str, items: Vec<Value>) -> String {
-    Document::new(kind, items).json.to_string()
-}
-
-/// The header and the alignment of a table column.
-pub(crate) type Column = (&'static str, Align);
-
-/// The alignment of a column's cells.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Align {
-    /// Left-aligned, for text.
-    Left,
-    /// Right-aligned, for numbers.
-    Right,
-}
-
-/// Renders a table without borders, trailing spaces or a final newline.
-pub(crate) fn table(columns: &[Column], rows: Vec<Vec<String>>) -> String {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(columns.iter().map(|(name, _)| *name));
-    table.add_rows(rows);
-    for (i, (_, align)) in columns.iter().enumerate() {
-        let column = table.column_mut(i).expect("every column has a header");
-        column.set_padding((0, 2));
-        if *align == Align::Right {
-            column.set_cell_alignment(CellAlignment::Right);
-        }
-    }
-    table.trim_fmt()
-}
-
 /// Renders a failure as text or JSON, without a final newline.
 pub(crate) fn render_failure(failure: &Failure, format: Format) -> String {
     match format {
@@ -198,12 +167,7 @@ pub(crate) fn ended() -> Option<Result<(), Failure>> {
 
 /// Prints `text` and a newline on stdout. Use [`ended`] to find out whether the write failed.
 pub(crate) fn print(text: &str) {
-    print_bytes(text.as_bytes());
-}
-
-/// Prints `bytes` unchanged on stdout, followed by a newline.
-pub(crate) fn print_bytes(bytes: &[u8]) {
-    write(&[bytes, b"\n"].concat());
+    write(format!("{text}\n").as_bytes());
 }
 
 /// Writes exactly `bytes` to stdout, and flushes it.
@@ -231,6 +195,7 @@ pub(crate) fn remark(text: &str) {
 mod tests {
     use super::*;
     use flotilla_kv::database;
+    use serde_json::Value;
 
     #[test]
     fn escapes_survive_a_round_trip() {
@@ -270,6 +235,23 @@ mod tests {
     }
 
     #[test]
+    fn a_printed_key_of_a_database_is_not_taken_for_a_literal_key() {
+        for format in [KeyFormat::Auto, KeyFormat::Escaped] {
+            let failure = format.key_argument(r"\db3:cart:7").unwrap_err();
+            assert_eq!(failure.code, Code::Usage);
+            assert!(
+                failure
+                    .hint
+                    .unwrap()
+                    .starts_with("pass `cart:7` with --database 3")
+            );
+        }
+        for (format, text) in [(KeyFormat::Utf8, r"\db3:cart:7"), (KeyFormat::Auto, r"\dbus:1")] {
+            assert_eq!(format.key_argument(text).unwrap(), text.as_bytes());
+        }
+    }
+
+    #[test]
     fn direction_marks_are_escaped_except_in_json() {
         let key = "א\u{202e}b\u{2066}\u{61c}";
         let text = r"א\xe2\x80\xaeb\xe2\x81\xa6\xd8\x9c";
@@ -298,21 +280,6 @@ mod tests {
     fn bytes_in_json_are_tagged_with_their_encoding() {
         assert_eq!(json_bytes(b"k").to_string(), r#"{"utf8":"k"}"#);
         assert_eq!(json_bytes(b"\xff").to_string(), r#"{"hex":"ff"}"#);
-    }
-
-    #[test]
-    fn tables_align_numbers_and_leave_no_blanks() {
-        let columns = [
-            ("KEY", Align::Left),
-            ("BYTES", Align::Right),
-            ("END", Align::Left),
-        ];
-        let row = |cells: [&str; 3]| cells.map(str::to_string).to_vec();
-        let text = table(
-            &columns,
-            vec![row(["a", "1", ""]), row(["long key", "1024", "z"])],
-        );
-        assert_eq!(text, "KEY       BYTES  END\na             1\nlong key   1024  z");
     }
 
     #[test]

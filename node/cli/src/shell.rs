@@ -2,12 +2,12 @@
 //! declarations that parse the command line.
 
 use super::Arguments;
-use super::output::{self, Format, json_list};
+use super::output::{self, Format};
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 use flotilla_config::exit::{Code, Failure};
 use serde_json::json;
-use std::io::{self, Write};
+use std::io;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -32,24 +32,23 @@ pub(super) fn completions(arguments: &CompletionArguments) {
         "flotilla",
         &mut script,
     );
-    output::print_bytes(script.trim_ascii_end());
+    output::print(String::from_utf8_lossy(&script).trim_end());
 }
 
 pub(super) fn man(arguments: &ManArguments, output: Format) -> Result<(), Failure> {
     let Some(directory) = &arguments.dir else {
-        return first_page(&mut io::stdout().lock()).map_err(|error| unwritten("standard output", &error));
+        let page = clap_mangen::Man::new(Arguments::command());
+        return page
+            .render(&mut io::stdout())
+            .map_err(|error| unwritten("standard output", &error));
     };
     let shown = directory.display().to_string();
     std::fs::create_dir_all(directory).map_err(|error| unwritten(&shown, &error))?;
     clap_mangen::generate_to(Arguments::command(), directory).map_err(|error| unwritten(&shown, &error))?;
     if output == Format::Json {
-        output::print(&json_list("ManualList", vec![json!({ "directory": shown })]));
+        output.print("ManualList", json!({ "directory": shown }), &[]);
     }
     Ok(())
-}
-
-fn first_page(out: &mut impl Write) -> io::Result<()> {
-    clap_mangen::Man::new(Arguments::command()).render(out)
 }
 
 fn unwritten(what: &str, error: &io::Error) -> Failure {

@@ -2,8 +2,11 @@
 //! The server side is in `cluster/levels.rs`.
 
 use super::connect::{ConnectArguments, with_client};
-use super::inquire;
-use super::output::{self, Format};
+use super::inquire::source;
+use super::layout::Layout;
+use super::layout::Part::Line;
+use super::output::Format;
+use super::wait::poll;
 use clap::Subcommand;
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
@@ -13,12 +16,17 @@ use flotilla_server::admin::inquiry::{Question, Responses};
 use flotilla_server::cluster::levels::UpgradeState;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The pause between two polls of the nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The least time for which the command waits. The level rises in two rounds of heartbeats, which are a second apart.
 const WAIT_MIN: Duration = Duration::from_secs(15);
+
+const LAYOUT: Layout = &[Line(
+    "{changed?}the upgrade is final, and the cluster uses feature level {featureLevel}|\
+     the cluster already uses feature level {featureLevel}: nothing was changed",
+)];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum UpgradeCommand {
@@ -36,34 +44,31 @@ pub(super) enum UpgradeCommand {
 pub(super) fn run(command: &UpgradeCommand, output: Format) -> Result<(), Failure> {
     let UpgradeCommand::Finalize { connection } = command;
     with_client(connection, async |client| {
-        let deadline = Instant::now() + connection.timeout.max(WAIT_MIN);
-        let mut states = ask(client, false).await?;
-        let was_final = final_level(&states).is_some();
-        if !was_final {
+        let states = ask(client, false).await?;
+        let mut level = final_level(&states);
+        let has_changed = level.is_none();
+        if has_changed {
             check_releases(&states)?;
-        }
-        loop {
-            if let Some(level) = final_level(&states) {
-                output::print(&render(level, was_final, output));
-                return Ok(());
-            }
-            if Instant::now() >= deadline {
-                let message = "the hold has ended, but the nodes do not use the new feature level yet";
-                let hint = "the level rises once a majority of the nodes is connected and can write to its disks; \
-                     check `flotilla status`, and run the command again";
-                return Err(Failure::new(Code::TimedOut, message).hint(hint));
-            }
-            // pace: The nodes raise the level in the background, so wait before polling them again.
-            tokio::time::sleep(POLL_INTERVAL).await;
             // Every poll ends the hold again, because a node that restarts meanwhile resumes it.
-            states = ask(client, true).await?;
-            forget_later_releases(&mut states);
+            let look = async || {
+                let mut states = ask(client, true).await?;
+                forget_later_releases(&mut states);
+                Ok(final_level(&states))
+            };
+            level = poll(POLL_INTERVAL, Some(connection.timeout.max(WAIT_MIN)), look).await?;
         }
+        let message = "the hold has ended, but the nodes do not use the new feature level yet";
+        let hint = "the level rises once a majority of the nodes is connected and can write to its disks; \
+             check `flotilla status`, and run the command again";
+        let level = level.ok_or_else(|| Failure::new(Code::TimedOut, message).hint(hint))?;
+        let item = json!({ "featureLevel": level, "changed": has_changed });
+        output.print("UpgradeList", item, LAYOUT);
+        Ok(())
     })
 }
 
 async fn ask(client: &Client, finalize: bool) -> Result<Responses<UpgradeState>, Failure> {
-    inquire::through(client, &Question::Upgrade { finalize }).await
+    source(client).inquire(&Question::Upgrade { finalize }).await
 }
 
 /// Returns a feature level that all nodes can apply. A node uses a level only once all have reported it, so the highest
@@ -103,16 +108,6 @@ fn check_releases(states: &Responses<UpgradeState>) -> Result<(), Failure> {
     );
     let hint = "upgrade and start every node, or replace those that are lost, and run the command again";
     Err(Failure::new(Code::Conflict, message).hint(hint))
-}
-
-fn render(level: u16, was_final: bool, output: Format) -> String {
-    let text = if was_final {
-        format!("the cluster already uses feature level {level}: nothing was changed")
-    } else {
-        format!("the upgrade is final, and the cluster uses feature level {level}")
-    };
-    let item = json!({ "featureLevel": level, "changed": !was_final });
-    output.render(&text, "UpgradeList", item)
 }
 
 #[cfg(test)]

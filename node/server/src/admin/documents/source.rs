@@ -13,8 +13,9 @@ use flotilla_client::internal::protocol::{ClockRow, NodeRow, RangeRow, Status};
 use flotilla_client::{Client, Error, Tls};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_files::text;
+use flotilla_gateway::native::hide_in_ranges;
 use flotilla_gateway::native::spans::fence_name_without_key;
-use flotilla_gateway::native::{Admin, hide_in_ranges};
+use flotilla_kv::database;
 use flotilla_meta::{Answer, BackupState, Operation, Query};
 use flotilla_placement::ClusterState;
 use flotilla_placement::health::{Verdict, judge};
@@ -73,6 +74,27 @@ impl Source {
         }
     }
 
+    /// Fails if the node has no database for one of the stored `keys`. A remote node's number of databases is unknown.
+    pub(super) fn check_databases(&self, keys: &[Vec<u8>]) -> Result<(), Failure> {
+        let Source::Local(local) = self else {
+            return Ok(());
+        };
+        let count = local.overview.options.resp.databases;
+        let databases = keys.iter().map(|key| database::split(key).0);
+        // The text of a tenant's key can name only its databases.
+        match databases
+            .filter(|id| id.tenant().is_default())
+            .map(database::DatabaseId::number)
+            .max()
+        {
+            Some(number) if number >= count => {
+                let message = format!("there is no database {number}, because resp.databases is {count}");
+                Err(Failure::new(Code::Usage, message).hint(format!("choose a database below {count}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the node's own status.
     pub(super) async fn status(&self) -> Result<Status, Failure> {
         match self {
@@ -102,7 +124,7 @@ impl Source {
     /// Returns the offsets between the clocks of the nodes, or none if the request fails.
     pub(super) async fn clocks(&self) -> Vec<ClockRow> {
         match self {
-            Source::Local(local) => local.overview.clocks(),
+            Source::Local(local) => local.overview.clocks.rows(),
             Source::Remote(remote) => remote.client.clocks().await.unwrap_or_default(),
         }
     }
