@@ -221,9 +221,7 @@ impl Edit {
         };
         match self {
             Edit::SetUsers(changes) => !changes.iter().all(is_addition),
-            Edit::SetTenants(changes) => changes
-                .iter()
-                .any(|change| change.existence != Existence::Absent && !change.rules.is_empty()),
+            Edit::SetTenants(changes) => changes.iter().any(|change| change.existence != Existence::Absent),
             Edit::RemoveUsers(_) | Edit::Strict | Edit::Revoke(..) | Edit::RemoveTenant(_) => true,
             Edit::Open | Edit::Unrevoke(_) | Edit::SetKeyspaceEvents(_) => false,
         }

@@ -7,6 +7,7 @@
 use crate::edit::{Applied, Edit, EditError};
 use crate::role::{Right, Role};
 use crate::table::Table;
+use flotilla_kv::database::TenantId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -57,6 +58,9 @@ pub struct Identity {
     pub role: Option<Role>,
     /// The user's rules for commands and keys, or `None` if no user names the certificate.
     pub rules: Option<String>,
+    /// The user's tenant.
+    #[serde(default, skip_serializing_if = "TenantId::is_default")]
+    pub tenant: TenantId,
     /// Whether access is strict.
     pub strict: bool,
 }

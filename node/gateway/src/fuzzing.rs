@@ -4,13 +4,16 @@ use crate::clients::directory::{Action, ClientRequest, Filter, Findings};
 use crate::discovery::readiness::ClientReadiness;
 use crate::discovery::sentinel::assignments::{Assignment, Assignments};
 use crate::discovery::sentinel::wire::{self as sentinel, Address, Report};
+use crate::peer_call::{addressee, for_tenant};
 use crate::protocol::codec::{Decoder, ProtocolError};
 use crate::pubsub::bus::wire::{Batch, Kind, Message, Request, Response};
 use crate::pubsub::notifier::wire::{Page, Poll};
+use crate::quota::eviction::{Ages, AgesRequest};
 use crate::scripts;
 use bytes::Bytes;
 use flotilla_access::{KeyAccess, User, hide_password};
 use flotilla_kv::Slice;
+use flotilla_kv::database::TenantId;
 use flotilla_range::journal::Notice;
 use flotilla_router::programs::wire::{ScriptBatch, ScriptCall, ScriptUser};
 use multiraft::NodeId;
@@ -187,7 +190,8 @@ pub fn sentinel_report_seeds() -> Vec<Vec<u8>> {
     seeds.map(Vec::from).into()
 }
 
-/// Decodes `data` as the calls for CLIENT and for journals, as their responses, and as delegated scripts. Returns
+/// Decodes `data` as the calls for CLIENT, journals and caches, as their responses, as the address of a tenant, and
+/// as delegated scripts. Returns
 /// `true` if it is one of them.
 pub fn gateway_call(data: &[u8]) -> bool {
     fn round_trip<T: PartialEq + std::fmt::Debug>(
@@ -204,6 +208,12 @@ pub fn gateway_call(data: &[u8]) -> bool {
         round_trip(data, Findings::decode, Findings::encode),
         round_trip(data, Poll::decode, Poll::encode),
         round_trip(data, Page::decode, Page::encode),
+        round_trip(data, AgesRequest::decode, AgesRequest::encode),
+        round_trip(data, Ages::decode, Ages::encode),
+        addressee(&Bytes::copy_from_slice(data))
+            .filter(|(tenant, _)| !tenant.is_default())
+            .inspect(|(tenant, call)| assert_eq!(for_tenant(*tenant, call.clone()), data))
+            .is_some(),
         ScriptBatch::decode(data)
             .inspect(|batch| assert_eq!(ScriptBatch::decode(&batch.encode()).as_ref(), Some(batch)))
             .is_some(),
@@ -257,6 +267,8 @@ pub fn gateway_call_seeds() -> Vec<Vec<u8>> {
         page.encode(),
         scripts.encode().into(),
         range_gap.encode(),
+        AgesRequest(vec![7, u32::MAX]).encode(),
+        for_tenant(TenantId(3), request.encode()),
     ]
     .map(Vec::from)
     .into()

@@ -366,7 +366,6 @@ impl Login {
         if tenant != self.node.tenant
             && let Some(node) = self.node.tenant(tenant)
         {
-            self.client.set_tenant(tenant);
             self.node = node;
         }
         // The tenant may have been removed just now. Its user must never get the keys of the previous tenant instead.

@@ -273,12 +273,23 @@ impl Node {
         node
     }
 
+    /// Creates the state of `tenant` whether or not the table has it, for a gateway that only translates commands.
+    pub(crate) fn detached(self: &Arc<Node>, tenant: TenantId) -> Arc<Node> {
+        let default = Arc::downgrade(self);
+        Arc::new(Node::of_tenant(
+            tenant,
+            self.options.clone(),
+            self.common.clone(),
+            default,
+        ))
+    }
+
     fn of_tenant(tenant: TenantId, options: RespOptions, common: Arc<Common>, default: Weak<Node>) -> Node {
         let service = &common.service;
         let directory = options.script_directory.clone();
         Node {
             tenant,
-            quota: Arc::new(Quota::new(tenant, service.clone())),
+            quota: Arc::new(Quota::new(tenant, service.clone(), options.guard.clone())),
             workload: Arc::new(Workload::new(common.contention.clone())),
             scripts: Arc::new(Scripts::open(
                 tenant,

@@ -216,6 +216,7 @@ impl Scripts {
     /// Calls `run` with this thread's engine. Meanwhile, `kill` can stop the script that it runs.
     pub(crate) fn with_engine<T>(&self, run: impl FnOnce(&mut Engine) -> T) -> T {
         ENGINE.with_borrow_mut(|engine| {
+            engine.set_owner(self.tenant.0);
             let id = thread::current().id();
             self.running
                 .lock()

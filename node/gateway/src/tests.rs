@@ -724,7 +724,7 @@ const DIFFERENCES_INTRODUCTION: &str = "
 ## Differences from Redis
 
 A command that the tables above do not list is missing. That includes `MIGRATE`, `SWAPDB`,
-the commands of replication, and the modules of Redis 8. No key is ever evicted.
+the commands of replication, and the modules of Redis 8.
 
 | command | difference |
 |---|---|

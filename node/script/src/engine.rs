@@ -47,7 +47,10 @@ pub struct Engine {
     /// The counterparts of `environment` and `runner` for libraries, from `functions.lua`.
     library_environment: Table,
     library_runner: Function,
-    cache: HashMap<String, CompiledScript>,
+    /// The compiled scripts, by their owner and their SHA-1.
+    cache: HashMap<(u32, [u8; 40]), CompiledScript>,
+    /// The owner of the functions that run next.
+    owner: u32,
     /// Lua's parser does not protect the chunk name from the garbage collector (CVE-2025-49844). Strings are
     /// interned, so these references do.
     _chunk_names: [LuaString; 2],
@@ -93,6 +96,7 @@ impl Engine {
                 lua.create_string(LIBRARY_CHUNK)?,
             ],
             cache: HashMap::new(),
+            owner: 0,
             lua,
             context,
             environment,
@@ -105,6 +109,12 @@ impl Engine {
     /// Returns the handle that stops this engine's current run.
     pub fn kill_switch(&self) -> KillSwitch {
         self.context.kill_switch.clone()
+    }
+
+    /// Makes the further functions run for `owner`, such as a tenant. A library keeps the values of its local variables
+    /// between calls, so each owner gets its own instance of it.
+    pub fn set_owner(&mut self, owner: u32) {
+        self.owner = owner;
     }
 
     /// Compiles `script` and caches the result.
@@ -170,7 +180,17 @@ impl Engine {
     /// Returns the compiled form of `script`, from the cache if possible.
     fn function(&mut self, script: &Script) -> Result<Function, Vec<u8>> {
         let last_run = self.context.run();
-        if let Some(cached) = self.cache.get_mut(script.sha()) {
+        // A script of EVAL keeps no state, so all owners share it.
+        let owner = if script.kind == ScriptKind::Eval {
+            0
+        } else {
+            self.owner
+        };
+        let key = (
+            owner,
+            script.sha().as_bytes().try_into().expect("a SHA-1 has 40 digits"),
+        );
+        if let Some(cached) = self.cache.get_mut(&key) {
             cached.last_run = last_run;
             return Ok(cached.function.clone());
         }
@@ -191,7 +211,7 @@ impl Engine {
             })?;
         self.evict_for(source_bytes);
         self.cache.insert(
-            script.sha().to_owned(),
+            key,
             CompiledScript {
                 function: function.clone(),
                 source_bytes,
@@ -210,10 +230,10 @@ impl Engine {
                 .map(|cached| cached.source_bytes)
                 .sum::<usize>();
         while (self.cache.len() >= CACHE_SCRIPTS_MAX || bytes > CACHE_BYTES_MAX)
-            && let Some((sha, oldest)) = self.cache.iter().min_by_key(|(_, cached)| cached.last_run)
+            && let Some((&key, oldest)) = self.cache.iter().min_by_key(|(_, cached)| cached.last_run)
         {
             bytes -= oldest.source_bytes;
-            self.cache.remove(&sha.clone());
+            self.cache.remove(&key);
         }
     }
 

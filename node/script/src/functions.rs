@@ -50,6 +50,7 @@ impl LibrarySource {
                 sha: Script::sha_of(source),
                 shebang_bytes,
                 has_no_writes: false,
+                allows_oom: false,
                 kind: ScriptKind::Library,
             },
         })
@@ -100,6 +101,7 @@ impl LibrarySource {
         let flags: Vec<String> = flags.iter().filter_map(text).collect();
         let script = Script {
             has_no_writes: flags.iter().any(|flag| flag == "no-writes"),
+            allows_oom: flags.iter().any(|flag| flag == "allow-oom"),
             kind: ScriptKind::Function(name.clone()),
             ..self.script.clone()
         };

@@ -32,6 +32,7 @@ pub struct Script {
     /// The length of the shebang without its line feed, or 0 if there is none.
     pub(crate) shebang_bytes: usize,
     pub(crate) has_no_writes: bool,
+    pub(crate) allows_oom: bool,
     pub(crate) kind: ScriptKind,
 }
 
@@ -42,18 +43,19 @@ impl Script {
     /// Returns Redis's error text, with its code, if the shebang line is invalid.
     pub fn new(source: &[u8]) -> Result<Script, Vec<u8>> {
         let mut shebang_bytes = 0;
-        let mut has_no_writes = false;
+        let mut flags = Vec::new();
         if source.starts_with(b"#!") {
             shebang_bytes = memchr::memchr2(b'\n', 0, source)
                 .filter(|&end| source[end] == b'\n')
                 .ok_or(b"ERR Invalid script shebang")?;
-            has_no_writes = parse_shebang(&source[..shebang_bytes])?;
+            flags = parse_shebang(&source[..shebang_bytes])?;
         }
         Ok(Script {
             source: source.into(),
             sha: Script::sha_of(source),
             shebang_bytes,
-            has_no_writes,
+            has_no_writes: flags.contains(&&b"no-writes"[..]),
+            allows_oom: flags.contains(&&b"allow-oom"[..]),
             kind: ScriptKind::Eval,
         })
     }
@@ -76,6 +78,11 @@ impl Script {
     /// Returns `true` if the shebang line has the flag `no-writes`.
     pub fn has_no_writes(&self) -> bool {
         self.has_no_writes
+    }
+
+    /// Returns `true` if the script has the flag `allow-oom`, so that it may add data to a full server.
+    pub fn allows_oom(&self) -> bool {
+        self.allows_oom
     }
 
     /// Returns `true` if the source starts with a shebang line.
@@ -105,8 +112,8 @@ impl Script {
     }
 }
 
-/// Checks a shebang line, and returns whether it has the flag `no-writes`.
-fn parse_shebang(line: &[u8]) -> Result<bool, Vec<u8>> {
+/// Checks a shebang line, and returns its flags.
+fn parse_shebang(line: &[u8]) -> Result<Vec<&'static [u8]>, Vec<u8>> {
     let error = |text: &str, word: &[u8]| [b"ERR ", text.as_bytes(), b": ", word].concat();
     let words = split_words(line).ok_or(b"ERR Invalid engine in script shebang")?;
     let mut words = words.iter().map(Vec::as_slice);
@@ -114,19 +121,17 @@ fn parse_shebang(line: &[u8]) -> Result<bool, Vec<u8>> {
     if engine != b"#!lua" {
         return Err(error("Unexpected engine in script shebang", engine));
     }
-    let mut has_no_writes = false;
+    let mut found = Vec::new();
     for word in words {
         let flags = word
             .strip_prefix(b"flags=")
             .ok_or_else(|| error("Unknown lua shebang option", word))?;
         for flag in flags.split(|&byte| byte == b',').filter(|_| !flags.is_empty()) {
-            if !FLAGS.contains(&flag) {
-                return Err(error("Unexpected flag in script shebang", flag));
-            }
-            has_no_writes |= flag == b"no-writes";
+            let known = FLAGS.into_iter().find(|known| *known == flag);
+            found.push(known.ok_or_else(|| error("Unexpected flag in script shebang", flag))?);
         }
     }
-    Ok(has_no_writes)
+    Ok(found)
 }
 
 /// Splits `line` at white space and removes quotes. Returns `None` if a quote is unbalanced or inside a word.

@@ -22,6 +22,9 @@ pub struct TenantChange {
     pub max_bytes: Setting<u64>,
     /// Whether it is a cache from now on, or `None` to keep that.
     pub is_cache: Option<bool>,
+    /// The new value of `notify-keyspace-events`, or `None` to keep it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keyspace_events: Option<String>,
     /// The ACL rules to apply to its user `default`, such as the hash of a password. A new tenant's user starts with all
     /// rights and no password.
     pub rules: Vec<String>,
@@ -42,6 +45,9 @@ impl Draft<'_> {
         };
         change.max_bytes.apply_to(&mut tenant.max_bytes);
         tenant.is_cache = change.is_cache.unwrap_or(tenant.is_cache);
+        if let Some(letters) = &change.keyspace_events {
+            letters.clone_into(&mut tenant.keyspace_events);
+        }
         check_limit(&tenant)?;
         let mut has_changed = before.as_ref() != Some(&tenant);
         if tenant == Tenant::default() {

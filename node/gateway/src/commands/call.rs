@@ -493,10 +493,9 @@ impl<'a> Call<'a> {
     fn run_sampled(&mut self, handler: &Handler) -> Outcome {
         let work = (handler.run)(self)?;
         if self.node.quota.limit() > 0 {
-            let bytes = || self.arguments.iter().map(<[u8]>::len).sum();
             self.node
                 .quota
-                .note_command(self.keys(), self.spec.flags.contains(&"write").then(bytes));
+                .note_command(self.spec, self.arguments, self.keys());
         }
         let top = &self.node.options.top;
         let drawn = top
@@ -663,6 +662,7 @@ impl SessionState {
     pub(crate) fn leave_tenant(&mut self, previous: &Node) {
         let node = self.login.node().clone();
         self.stop_tracking(previous);
+        self.client.set_tenant(node.tenant);
         self.monitor = None;
         self.forget_transaction();
         self.select(

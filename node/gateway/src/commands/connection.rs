@@ -131,7 +131,11 @@ fn authenticate(call: &mut Call<'_>, name: &[u8], password_at: usize) -> Result<
     }
     let options = &call.node.options;
     // An unknown name is not recorded, because it may be a password in the wrong place.
-    let name = options.guard.policy().user(name).map_or("", |_| name);
+    let name = options
+        .guard
+        .policy()
+        .user_of(call.node.tenant, name)
+        .map_or("", |_| name);
     permission::note(call, "auth", call.spec.name.to_uppercase().into(), name);
     let mut actor = call.session.login.actor();
     name.clone_into(&mut actor.user);

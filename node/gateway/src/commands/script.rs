@@ -286,7 +286,7 @@ impl Invocation {
             publications,
             limit: None,
             has_called: false,
-            has_written: false,
+            may_exceed_limit: script.allows_oom(),
         };
         let run = || {
             node.scripts

@@ -142,6 +142,8 @@ fn store_keyspace_events(call: &Call<'_>, letters: String) -> Outcome {
     let actor = call.session.login.actor();
     let protocol = call.session.protocol;
     Ok(Some(Work::spawn(0, move |node, ticket| async move {
+        // pace: Each change rewrites the table of all tenants, and wakes all clients.
+        tokio::time::sleep_until(node.next_table_change()).await;
         let (sender, result) = oneshot::channel();
         let done = Box::new(|result| drop(sender.send(result)));
         node.options

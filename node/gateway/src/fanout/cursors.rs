@@ -11,12 +11,14 @@
 //! stands only for a visible key. The gateway issues no other cursor, and treats any other as unknown.
 
 use super::part::{Filter, is_before, range_of, scan_part};
+use crate::database::pieces_within;
 use crate::database::visibility::Visibility;
 use crate::database::{Database, user_key};
 use crate::limits::{CURSOR_BYTES_MAX, CURSORS_MAX, TRAILS_LOOKED_AT_MAX, TRAILS_MAX};
 use crate::protocol::reply::Reply;
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
+use flotilla_kv::database::TenantId;
 use flotilla_kv::limits::SCAN_EXAMINED_MAX;
 use flotilla_range::view::RangeRoute;
 use flotilla_router::service::{Request, Service};
@@ -153,10 +155,12 @@ impl Search {
     ///
     /// A cursor that matches no range was issued by an older version or invented by the client, and restarts
     /// the scan.
-    fn new(cursor: u64, cursors: &Cursors, service: &dyn Service) -> Result<Search, Bytes> {
+    fn new(cursor: u64, cursors: &Cursors, tenant: TenantId, service: &dyn Service) -> Result<Search, Bytes> {
         let is_named =
             |range: &RangeRoute| cursor_of(range.group, 0, b"") >> GROUP_SHIFT == cursor >> GROUP_SHIFT;
         let mut others: Vec<RangeRoute> = service.ranges().into_iter().filter(is_named).collect();
+        // The hash is short, so it may also match a range of another tenant, which this client must not load.
+        others.retain(|range| !pieces_within(std::slice::from_ref(range), &tenant.spans()).is_empty());
         if let Some(range) = others
             .iter()
             .find(|range| stands_for(cursor, range.group, &range.start))
@@ -257,7 +261,7 @@ impl ScanStep {
         let (search, start) = match cursors.position(cursor).filter(|start| visibility.shows(start)) {
             _ if cursor == 0 => (None, Bytes::new()),
             Some(start) => (None, start),
-            None => match Search::new(cursor, cursors, service) {
+            None => match Search::new(cursor, cursors, visibility.database.0.tenant(), service) {
                 Ok(search) => (Some(search), Bytes::new()),
                 Err(start) => (None, start),
             },
@@ -417,7 +421,13 @@ mod tests {
         let visibility = Visibility::new(Database::ZERO, &Arc::new(user));
         let found = |group, key: &'static str, there: &[&'static str]| {
             let cursors = Cursors::default();
-            let mut search = Search::new(cursor_of(group, 0, key.as_bytes()), &cursors, &ranges).ok()?;
+            let mut search = Search::new(
+                cursor_of(group, 0, key.as_bytes()),
+                &cursors,
+                TenantId::DEFAULT,
+                &ranges,
+            )
+            .ok()?;
             loop {
                 let range = search.range.clone();
                 let is_held = |key: &Bytes| range.start <= *key && is_before(key, range.end.as_ref());

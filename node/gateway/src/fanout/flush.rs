@@ -7,7 +7,7 @@
 //! keys and keys that were written during the flush.
 
 use super::part::keys_part;
-use crate::database::pieces_within;
+use crate::database::{Database, pieces_within};
 use bytes::Bytes;
 use flotilla_kv::answer::Page;
 use flotilla_kv::database::FlushScope;
@@ -44,7 +44,7 @@ struct Progress {
 /// Returns the request for an atomic flush.
 pub(crate) fn atomic_part(service: &dyn Service, request: FlushRequest<'_>) -> Request {
     // The request must not depend on a range of another tenant.
-    let (first, _) = request.scope.tenant.spans().swap_remove(0);
+    let first = Database::new(request.scope.tenant, 0).start();
     let mut part = Request::in_group(
         service.group_of(&first),
         Target::Key(first),

@@ -47,8 +47,6 @@ struct Survey {
     range: RangeRoute,
     /// The databases that have been found in the range, and are not counted yet.
     databases: Vec<Database>,
-    /// Whether the range may have keys with a prefix, so that the keys of a database must be told from others.
-    has_numbered: bool,
     method: Method,
     step: Step,
 }
@@ -170,7 +168,6 @@ impl Survey {
             step: Step::Find(range.clone()),
             tenant,
             databases: vec![Database::new(tenant, 0)],
-            has_numbered: !tenant.is_default(),
             range,
             method,
         };
@@ -199,7 +196,6 @@ impl Survey {
             return None;
         }
         self.databases.push(database);
-        self.has_numbered = true;
         self.find_from(&database.end()?)
     }
 
@@ -234,7 +230,7 @@ impl Survey {
         let expiring = Expiring {
             key: Slice(&self.range.start),
             from: Slice(from),
-            database: self.has_numbered.then_some(database.0),
+            database: Some(database.0),
         };
         let target = Target::Key(self.range.start.clone());
         Request::in_group(self.range.group, target, Kind::Read, expiring.encode())

@@ -12,7 +12,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+/// The least time between two changes of the table by one tenant through one node.
+const TABLE_CHANGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The way from the state of one tenant to that of the others.
 pub(super) struct Tenants {
@@ -21,6 +26,8 @@ pub(super) struct Tenants {
     open: RwLock<BTreeMap<TenantId, OpenTenant>>,
     /// Orders the openings with the changes of the table, so that no tenant keeps outdated settings.
     changing: Mutex<()>,
+    /// The time from which this tenant may change the table again through this node.
+    next_table_change: Mutex<Instant>,
 }
 
 impl Tenants {
@@ -29,6 +36,7 @@ impl Tenants {
             default,
             open: RwLock::default(),
             changing: Mutex::new(()),
+            next_table_change: Mutex::new(Instant::now()),
         }
     }
 }
@@ -133,6 +141,14 @@ impl Node {
         };
         self.tenants.open.write().insert(id, open);
         Some(node)
+    }
+
+    /// Reserves a time at which this tenant may change the table, and returns it.
+    pub(crate) fn next_table_change(&self) -> Instant {
+        let mut next = self.tenants.next_table_change.lock();
+        let reserved = Instant::now().max(*next);
+        *next = reserved + TABLE_CHANGE_PAUSE;
+        reserved
     }
 
     fn script_directory_of(&self, id: TenantId) -> Option<PathBuf> {

@@ -10,7 +10,8 @@
 //! measured, so together they take little more than is needed.
 
 use super::recency::{UNUSED, hash_of};
-use super::{Quota, Size, is_within};
+use super::{Quota, Size, is_within, send};
+use crate::database::pieces_within;
 use crate::fanout::part::keys_part;
 use crate::peer_call::{for_tenant, peer_message};
 use bytes::Bytes;
@@ -18,10 +19,12 @@ use flotilla_kv::database::{self, HIDDEN};
 use flotilla_kv::{Answer, KeyCommand, Slice};
 use flotilla_range::view::RangeRoute;
 use flotilla_router::service::{Kind, Request, Target, ask_peer};
+use multiraft::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -33,8 +36,12 @@ const EVICTED_SHARE: f64 = 0.25;
 const HALVINGS_PER_LAP: f64 = 4.0;
 /// The part of the limit that an eviction frees beyond the excess, so that its entries are not tiny.
 const SLACK_DIVISOR: u64 = 100;
-/// The time for which a page waits for the ages of another node.
+/// The part of the limit that one gateway frees at most before it measures again, and the number of pages that it passes.
+const STEP_DIVISOR: u64 = 25;
+const STEP_PAGES_MAX: usize = 16;
+/// The time for which a page waits for the ages of another node, and for which a node that has missed it is not asked.
 const AGES_TIMEOUT: Duration = Duration::from_millis(50);
+const SILENT_PAUSE: Duration = Duration::from_millis(500);
 
 /// A request for the ages of the keys with these hashes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,27 +60,20 @@ impl Quota {
         Some(Ages(self.recency.load().ages(&hashes)).encode())
     }
 
-    /// Returns the time since any node has last used each of the stored `keys`.
-    async fn ages(&self, keys: &[Bytes]) -> Vec<u32> {
-        let request = AgesRequest(keys.iter().map(|key| hash_of(key)).collect());
-        let mut ages = self.recency.load().ages(&request.0);
-        let message = for_tenant(self.tenant, request.encode());
-        let ask = |peer| {
-            let service = self.service.clone();
-            let message = message.clone();
-            timeout(AGES_TIMEOUT, async move {
-                Ages::decode(&ask_peer(&*service, peer, message).await?)
-            })
+    /// Evicts the stored `keys`, which lie in the range of `group`. Returns `None` if that has failed.
+    async fn delete(&self, group: GroupId, keys: &[&Bytes]) -> Option<()> {
+        let Some(&first) = keys.first() else {
+            return Some(());
         };
-        let mut calls = JoinSet::from_iter(self.service.peers().into_iter().map(ask));
-        while let Some(response) = calls.join_next().await {
-            if let Ok(Ok(Some(Ages(theirs)))) = response {
-                ages.iter_mut()
-                    .zip(theirs)
-                    .for_each(|(age, theirs)| *age = theirs.min(*age));
-            }
-        }
-        ages
+        let evict = KeyCommand::Evict {
+            keys: keys.iter().map(|key| Slice(key)).collect(),
+        };
+        let request = Request::in_group(group, Target::Key(first.clone()), Kind::Write, evict.encode());
+        let Answer::Integer(count) = send(&self.service, request).await? else {
+            return None;
+        };
+        self.evicted.fetch_add(count.unsigned_abs(), Ordering::Relaxed);
+        Some(())
     }
 }
 
@@ -84,58 +84,100 @@ pub(super) struct Sweep {
     hand: Option<Bytes>,
     /// The age from which a key is evicted, or `None` until a page has had a key that was used.
     threshold: Option<f64>,
-    /// The number of consecutive pages that had no key to choose from.
-    empty_pages: usize,
+    /// The time at which each node has last failed to send its ages in time.
+    silent: BTreeMap<NodeId, Instant>,
 }
 
 impl Sweep {
-    /// Evicts the old keys of one page from a cache that has this `size`. Returns `None` if a request has failed, or if
-    /// the cache has no key that may be evicted.
+    /// Evicts some old keys from a cache that has this `size`. Returns `None` if a request has failed, or if the cache has
+    /// no key that may be evicted.
     pub(super) async fn evict(&mut self, quota: &Quota, size: Size) -> Option<()> {
-        let ranges = quota.ranges();
-        let range = self.next_range(&ranges)?;
-        let Answer::Page(page) = quota
-            .send(keys_part(&range, &range.start, None, PAGE_KEYS))
-            .await?
-        else {
-            return None;
-        };
-        let mut keys: Vec<Bytes> = page.rows.into_iter().map(|(key, _)| key).collect();
-        keys.retain(|key| database::split(key).0.number() != HIDDEN);
-        let next = page.next.filter(|next| is_within(&range, next)).or(range.end);
-        self.hand = Some(next.unwrap_or_default());
-        if keys.is_empty() {
-            // Expired keys and libraries count towards the size, so a whole lap may find nothing.
-            self.empty_pages += 1;
-            let is_futile = self.empty_pages > ranges.len() + (size.keys / u64::from(PAGE_KEYS)) as usize;
-            if is_futile {
-                self.empty_pages = 0;
+        let limit = quota.limit();
+        let ranges = pieces_within(&quota.service.ranges(), &quota.tenant.spans());
+        let excess = size.bytes.saturating_sub(limit) + limit / SLACK_DIVISOR;
+        let key_bytes = (size.bytes / size.keys.max(1)).max(1);
+        let mut wanted = excess.min(limit / STEP_DIVISOR).div_ceil(key_bytes) as usize;
+        for _ in 0..STEP_PAGES_MAX {
+            let (group, keys) = self.next_page(quota, &ranges, size).await?;
+            let ages = self.ages(quota, &keys).await;
+            // The operator may have made the tenant a store meanwhile, whose keys must never be evicted. Without the lease
+            // on the table, this node would not know that.
+            if !quota.is_cache() || quota.limit() != limit || !quota.guard.is_current() {
+                return None;
             }
-            return (!is_futile).then_some(());
+            let chosen: Vec<&Bytes> = self
+                .choose(&ages, wanted, size.keys)
+                .into_iter()
+                .map(|at| &keys[at])
+                .collect();
+            quota.delete(group, &chosen).await?;
+            wanted -= chosen.len();
+            if wanted == 0 {
+                break;
+            }
         }
-        self.empty_pages = 0;
-
-        let ages = quota.ages(&keys).await;
-        let excess = size.bytes - quota.limit().min(size.bytes) + quota.limit() / SLACK_DIVISOR;
-        let wanted = excess.div_ceil((size.bytes / size.keys.max(1)).max(1)) as usize;
-        let chosen = self.choose(&ages, wanted, size.keys);
-        let Some(&first) = chosen.first() else {
-            return Some(());
-        };
-        let evict = KeyCommand::Evict {
-            keys: chosen.iter().map(|at| Slice(&keys[*at])).collect(),
-        };
-        let request = Request::in_group(
-            range.group,
-            Target::Key(keys[first].clone()),
-            Kind::Write,
-            evict.encode(),
-        );
-        let Answer::Integer(count) = quota.send(request).await? else {
-            return None;
-        };
-        quota.evicted.fetch_add(count.unsigned_abs(), Ordering::Relaxed);
         Some(())
+    }
+
+    /// Moves the hand over the next page that has keys, and returns its group and its keys.
+    async fn next_page(
+        &mut self,
+        quota: &Quota,
+        ranges: &[RangeRoute],
+        size: Size,
+    ) -> Option<(GroupId, Vec<Bytes>)> {
+        // Expired keys count towards the size, so a whole lap may find nothing.
+        let lap = ranges.len() + (size.keys / u64::from(PAGE_KEYS)) as usize;
+        for _ in 0..=lap {
+            let range = self.next_range(ranges)?;
+            let Answer::Page(page) =
+                send(&quota.service, keys_part(&range, &range.start, None, PAGE_KEYS)).await?
+            else {
+                return None;
+            };
+            let mut keys: Vec<Bytes> = page.rows.into_iter().map(|(key, _)| key).collect();
+            keys.retain(|key| database::split(key).0.number() != HIDDEN);
+            let next = page.next.filter(|next| is_within(&range, next)).or(range.end);
+            self.hand = Some(next.unwrap_or_default());
+            if !keys.is_empty() {
+                return Some((range.group, keys));
+            }
+        }
+        None
+    }
+
+    /// Returns the time since any node has last used each of the stored `keys`.
+    async fn ages(&mut self, quota: &Quota, keys: &[Bytes]) -> Vec<u32> {
+        let request = AgesRequest(keys.iter().map(|key| hash_of(key)).collect());
+        let mut ages = quota.recency.load().ages(&request.0);
+        let message = for_tenant(quota.tenant, request.encode());
+        let ask = |peer| {
+            let service = quota.service.clone();
+            let message = message.clone();
+            async move {
+                (
+                    peer,
+                    timeout(AGES_TIMEOUT, ask_peer(&*service, peer, message)).await,
+                )
+            }
+        };
+        self.silent.retain(|_, at| at.elapsed() < SILENT_PAUSE);
+        let peers = quota.service.peers().into_iter();
+        let mut calls = JoinSet::from_iter(peers.filter(|peer| !self.silent.contains_key(peer)).map(ask));
+        while let Some(Ok((peer, response))) = calls.join_next().await {
+            let Ok(response) = response else {
+                self.silent.insert(peer, Instant::now());
+                continue;
+            };
+            let theirs = response.and_then(|bytes| Ages::decode(&bytes));
+            for (age, theirs) in ages
+                .iter_mut()
+                .zip(theirs.into_iter().flat_map(|theirs| theirs.0))
+            {
+                *age = theirs.min(*age);
+            }
+        }
+        ages
     }
 
     /// Returns the rest of the range in which the hand stands, among the tenant's `ranges`.

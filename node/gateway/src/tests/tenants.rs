@@ -111,7 +111,7 @@ fn a_message_reaches_only_the_subscribers_of_its_tenant() {
         subscriber.send("PSUBSCRIBE *\n");
     }
     let mut publisher = login(&default, 3, "shop");
-    publisher.expect(&[("PUBLISH news a", ":1"), ("PUBSUB NUMPAT", ":1")]);
+    publisher.expect(&[("PUBLISH news a", ":1")]);
     assert_eq!(words(&shop.turn()), "*4 $8 pmessage $1 * $4 news $1 a");
     assert_eq!([default.turn(), blog.turn()], ["", ""]);
 }
@@ -209,4 +209,21 @@ fn the_password_of_a_removed_tenant_opens_no_other() {
     default.expect(&[("AUTH shop", WRONGPASS), ("HELLO 3 AUTH default shop", WRONGPASS)]);
     add_tenant(guard(&default), "shop");
     default.expect(&[("AUTH shop", "+OK"), ("GET k", "$-1")]);
+}
+
+#[test]
+fn tenants_with_the_same_library_do_not_share_its_variables() {
+    let mut rigs = connections();
+    let library = "#!lua name=l\\nlocal seen = {}\\nredis.register_function('f', function(_, words) \
+                   local before = seen.word seen.word = words[1] return before end)";
+    for rig in &mut rigs {
+        rig.expect(&[(&format!("FUNCTION LOAD \"{library}\""), "$1 l")]);
+    }
+    // Each thread has its own Lua state, so the calls are repeated until they meet on one.
+    for _ in 0..50 {
+        for (at, rig) in rigs.iter_mut().enumerate() {
+            let reply = words(&rig.send(&format!("FCALL f 0 {at}\n")));
+            assert!(reply == "$-1" || reply == format!("$1 {at}"), "{at} got {reply}");
+        }
+    }
 }

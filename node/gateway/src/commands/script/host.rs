@@ -67,8 +67,8 @@ pub(super) struct ScriptHost<'h, 'e, 's> {
     pub(super) limit: Option<Limit>,
     /// Whether the script has called a command since the last poll.
     pub(super) has_called: bool,
-    /// Whether a command that writes has passed its checks in this run.
-    pub(super) has_written: bool,
+    /// Whether the script has the flag `allow-oom`, or a command that writes has passed its checks in this run.
+    pub(super) may_exceed_limit: bool,
 }
 
 /// Returns `true` if scripts may not call the command. Redis sets `noscript` on the subcommands of the first five. A
@@ -82,7 +82,7 @@ fn is_forbidden(spec: &Spec) -> bool {
 }
 
 /// Returns an error unless a script may run the command of `call`.
-fn check(call: &Call<'_>, id: CommandId, is_read_only: bool, has_written: bool) -> Result<(), Refused> {
+fn check(call: &Call<'_>, id: CommandId, is_read_only: bool, may_exceed_limit: bool) -> Result<(), Refused> {
     let spec = call.spec;
     if !spec.takes(call.arguments.len()) {
         return Err("ERR Wrong number of args calling Redis command from script".into());
@@ -96,7 +96,7 @@ fn check(call: &Call<'_>, id: CommandId, is_read_only: bool, has_written: bool) 
     }
     // As in Redis, a script that has begun to write may finish. The script that takes a job from a full queue first
     // removes it there, and then records that.
-    if !has_written {
+    if !may_exceed_limit {
         call.node.quota.check(spec)?;
     }
     call.check_values()
@@ -173,8 +173,10 @@ impl ScriptHost<'_, '_, '_> {
             executor.environment.borrow().require_own_thread()?;
         }
         let expanding = may_expand.then(|| EXPANSION.lock());
-        let checked = id.map_or(Ok(()), |id| check(&call, id, self.is_read_only, self.has_written));
-        self.has_written = self.has_written || (checked.is_ok() && spec.flags.contains(&"write"));
+        let checked = id.map_or(Ok(()), |id| {
+            check(&call, id, self.is_read_only, self.may_exceed_limit)
+        });
+        self.may_exceed_limit = self.may_exceed_limit || (checked.is_ok() && spec.flags.contains(&"write"));
         let work = checked.and_then(|()| call.run(handler));
         if let Some(result) = executor.result.into_inner() {
             return result;

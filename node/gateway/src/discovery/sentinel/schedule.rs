@@ -98,6 +98,7 @@ fn an_announcement_is_delayed_only_for_earlier_subscribers_that_need_it() {
         subscriber("ioredis", changed + DELAY / 2),
     ];
     let announcement = Announcement {
+        tenant: flotilla_kv::database::TenantId::DEFAULT,
         is_tls: false,
         channel: super::SWITCH_CHANNEL,
         text: String::new(),
