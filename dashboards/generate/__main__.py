@@ -9,6 +9,7 @@ import node
 import overview
 import ranges
 import storage
+import usage
 
 
 def main():
@@ -17,7 +18,7 @@ def main():
     parser.add_argument("--dir", type=pathlib.Path, default=pathlib.Path(__file__).resolve().parent.parent / "grafana")
     options = parser.parse_args()
     stale = []
-    for source in (overview, ranges, storage, node):
+    for source in (overview, ranges, storage, node, usage):
         path = options.dir / f"{source.__name__}.json"
         text = json.dumps(source.BOARD, indent=2) + "\n"
         if not options.check:

@@ -829,3 +829,27 @@ tests:
               description: "The file in security_log.file is too slow, or cannot be written. Read the node's log."
               runbook_url: docs/operating/runbooks.md#flotillasecuritylogloseslines
       - {eval_time: 22m, alertname: FlotillaSecurityLogLosesLines}
+
+  - name: a store on two nodes fills up and has an election, while a cache is full and a small store changes its leader
+    interval: 1m
+    input_series:
+      - {series: 'flotilla_tenant_bytes{job="flotilla",instance="a",tenant="shop"}', values: 500x9 0 500x9 100x9}
+      - {series: 'flotilla_tenant_bytes{job="flotilla",instance="b",tenant="shop"}', values: 300x4 450x25}
+      - {series: 'flotilla_tenant_limit_bytes{job="flotilla",instance="a",tenant="shop",kind="store"}', values: 1000x30}
+      - {series: 'flotilla_tenant_limit_bytes{job="flotilla",instance="b",tenant="shop",kind="store"}', values: 1000x30}
+      - {series: 'flotilla_tenant_bytes{job="flotilla",instance="a",tenant="pages"}', values: 1000x30}
+      - {series: 'flotilla_tenant_limit_bytes{job="flotilla",instance="a",tenant="pages",kind="cache"}', values: 1000x30}
+      - {series: 'flotilla_tenant_bytes{job="flotilla",instance="a",tenant="mail"}', values: 600x8 0x21}
+      - {series: 'flotilla_tenant_bytes{job="flotilla",instance="b",tenant="mail"}', values: 0x7 600x22}
+      - {series: 'flotilla_tenant_limit_bytes{job="flotilla",instance="a",tenant="mail",kind="store"}', values: 1000x30}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: FlotillaTenantNearLimit}
+      - eval_time: 11m
+        alertname: FlotillaTenantNearLimit
+        exp_alerts:
+          - exp_labels: {severity: warning, job: flotilla, tenant: shop}
+            exp_annotations:
+              summary: "The tenant shop of flotilla uses 95% of its limit"
+              description: "At its limit, the tenant gets OOM for commands that add data. Run `flotilla tenant ls`."
+              runbook_url: docs/operating/runbooks.md#flotillatenantnearlimit
+      - {eval_time: 25m, alertname: FlotillaTenantNearLimit}

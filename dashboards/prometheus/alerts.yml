@@ -303,6 +303,19 @@ groups:
           summary: "The scrubber found corrupt data on {{ $labels.instance }}"
           description: "The node's log locates the damage. If the node exited with code 71, do not start it again."
           runbook_url: docs/operating/runbooks.md#flotilladiskdamaged
+      - alert: FlotillaTenantNearLimit
+        # Each node reports the ranges that it leads. The sum dips during an election or a recount, which must not restart
+        # the wait, and it counts a range twice if its leader moves between two scrapes. The median ignores both.
+        expr: |
+          quantile_over_time(0.5, sum by (job, tenant) (flotilla_tenant_bytes)[3m:15s])
+          / max by (job, tenant) (flotilla_tenant_limit_bytes{kind="store"}) >= 0.9
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The tenant {{ $labels.tenant }} of {{ $labels.job }} uses {{ humanizePercentage $value }} of its limit"
+          description: "At its limit, the tenant gets OOM for commands that add data. Run `flotilla tenant ls`."
+          runbook_url: docs/operating/runbooks.md#flotillatenantnearlimit
 
       # Data integrity
 

@@ -460,6 +460,24 @@ async function aBugIsNotBlamedOnTheNode(page) {
   await page.unrouteAll({ behavior: 'wait' })
 }
 
+// The section appears with the first tenant, whose name also stands beside its range and its database.
+async function tenantsShow(page) {
+  assert.equal(await page.isVisible('#of-tenants'), false)
+  const [{ password }] = await until('a tenant is added', () => flotilla('tenant', 'add', 'mail', '--max-bytes', '1MiB'))
+  const redis = new Redis({ port: Number(respPort), password })
+  await until('it is nearly full', () => redis.set('queue:1', 'x'.repeat(1_000_000)))
+  await until('the page lists it first, and warns', async () => {
+    const [first, second] = await rows(page, 'tenants')
+    assert.deepEqual([...first.slice(0, 5), first[7], second[0]], ['mail', 'store', '1', '977 KiB', '95 %', '1', 'default'])
+    assert.match(await page.textContent('#warnings'), /the tenant mail uses 95 % of its limit/i)
+    assert.ok((await rows(page, 'ranges')).some((row) => row[1].startsWith('mail ')))
+  })
+  await page.click('#measure')
+  await until('its database has its name', async () => assert.equal((await rows(page, 'databases')).at(-1)[0], '0 of mail'))
+  await picture(page, 'tenants')
+  redis.disconnect()
+}
+
 async function fresh(page) {
   await dataComesFirst(page)
   await forwardedWritesAreInWords(page)
@@ -468,6 +486,7 @@ async function fresh(page) {
   await longNamesFit(page)
   await focusStaysVisible(page)
   await largestKeysAreExact(page)
+  await tenantsShow(page)
   await aBugIsNotBlamedOnTheNode(page)
 }
 

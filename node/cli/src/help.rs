@@ -20,7 +20,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         &["node", "range", "balance", "ops", "meta", "upgrade"],
     ),
     ("Back up and recover", &["backup", "restore", "debug"]),
-    ("Control access", &["cert", "user", "access"]),
+    ("Control access", &["tenant", "user", "cert", "access"]),
     ("Get help", &["completions", "man", "version", "help"]),
 ];
 

@@ -49,6 +49,7 @@ mod space;
 mod split;
 mod start;
 mod status;
+mod tenant;
 mod top;
 mod txn;
 mod upgrade;
@@ -105,6 +106,9 @@ enum Command {
     /// Create certificates for a cluster, its nodes and its clients, and revoke them.
     #[command(subcommand)]
     Cert(cert::CertCommand),
+    /// Give each team its own Redis on this cluster, and see what each uses.
+    #[command(subcommand)]
+    Tenant(tenant::TenantCommand),
     /// Add, change, import and remove users.
     #[command(subcommand)]
     User(user::UserCommand),
@@ -378,6 +382,7 @@ fn dispatch(command: Command, output: Format) -> Result<(), Failure> {
         Command::Start(arguments) => start::start(&arguments),
         Command::Init(arguments) => init::run(&arguments, output),
         Command::Cert(command) => cert::run(command, output),
+        Command::Tenant(command) => tenant::run(&command, output),
         Command::User(command) => user::run(&command, output),
         Command::Access(command) => access::run(&command, output),
         Command::Status(arguments) => status::run(&arguments, output),

@@ -15,7 +15,7 @@ use flotilla_client::{Client, Error};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_meta::limits::MERGED_BYTES_MAX;
 use flotilla_meta::{Ending, OperationState};
-use flotilla_placement::admin::{AdminRequest, Change, weigh};
+use flotilla_placement::admin::{AdminRequest, Change, check_border, weigh};
 use flotilla_placement::words::{counted, size};
 use flotilla_server::ranges::merge::PART_BYTES;
 use std::collections::BTreeMap;
@@ -95,6 +95,7 @@ impl<'a> StepwiseMerge<'a> {
         // Check everything but the size before any range is split.
         state.ranges.values_mut().for_each(|range| range.bytes = 0);
         weigh(&state, &request(left, generation))?;
+        sizes.keys().try_for_each(|range| check_border(&state, *range))?;
         if !stays_whole {
             let total = size(total);
             let limit = size(state.split_bytes);

@@ -133,6 +133,7 @@ pub(super) fn run(command: RangeCommand, output: Format) -> Result<(), Failure> 
 /// The columns of `range ls` and `node show`.
 pub(super) const RANGES: &[Column] = &[
     right("RANGE", "{id}"),
+    left("TENANT", "{tenant}").optional(),
     left("START", "{start:bound}"),
     left("END", "{end:bound}|-"),
     left("LEADER", "node {leader}|none"),
@@ -145,6 +146,7 @@ pub(super) const RANGES: &[Column] = &[
 
 const RANGE: Layout = &[
     Line("range       {id}"),
+    Line("tenant      {tenant}"),
     Line("start       {start:bound}"),
     Line("end         [{end:bound}|-]"),
     Line("generation  {generation}"),
@@ -199,6 +201,7 @@ const LOCATIONS: &[Column] = &[
 
 const HOT: &[Column] = &[
     right("RANGE", "{id}"),
+    left("TENANT", "{tenant}").optional(),
     left("START", "{start:bound}"),
     left("END", "{end:bound}|-"),
     left("LEADER", "node {leader}"),

@@ -26,7 +26,7 @@ const SUMMARY: &str =
     "[{estimated?}about ]{keys:count key} with {bytes:size} in one replica, before compression";
 const DETAILS: Layout = &[
     Line(""),
-    Table("databases", &shares("DATABASE")),
+    Stack(&[("databases", DATABASES), ("tenantDatabases", DATABASES)]),
     Line(""),
     Line("{keysHidden?}prefixes and keys are shown only to a user who may read all keys"),
     Each(" where keysHidden=no", NAMES),
@@ -37,19 +37,22 @@ const NAMES: Layout = &[
     Line(""),
     Table("largestKeys", LARGEST),
 ];
+const DATABASES: &[Column] = &shares("DATABASE");
 const PREFIXES: &[Column] = &shares("PREFIX");
 const LARGEST: &[Column] = &[
     right("SIZE", "{bytes:size}"),
     left("TYPE", "{type}"),
     right("ELEMENTS", "{elements}|-"),
+    left("TENANT", "{tenant}").optional(),
     left("KEY", "{key}"),
 ];
 
-const fn shares(name: &'static str) -> [Column; 4] {
+const fn shares(name: &'static str) -> [Column; 5] {
     [
         right("SHARE", "{share:percent 1}"),
         right("SIZE", "{bytes:size}"),
         right("KEYS", "{keys}"),
+        left("TENANT", "{tenant}").optional(),
         left(name, "{database}|{prefix}|(other keys)"),
     ]
 }
@@ -58,7 +61,7 @@ const fn shares(name: &'static str) -> [Column; 4] {
 pub(super) struct SpaceArguments {
     /// Measure only the keys with this prefix, and divide them at their next `:` or `/`.
     ///
-    /// Write the prefix like `shop:`, or `\db3:` for database 3.
+    /// Write the prefix like `shop:`, or `\db3:` for database 3, or `\db7.0:` for database 0 of the tenant with the ID 7.
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
     /// Estimate the figures on a node that leads more than 512 MiB, instead of reading every key.
@@ -149,7 +152,7 @@ mod tests {
             ..Space::default()
         };
         let text = rendered(
-            &document(&[(1, Ok(Some(space)))].into(), 20),
+            &document(&[(1, Ok(Some(space)))].into(), 20, None),
             LAYOUT,
             Format::Table,
             0,

@@ -6,12 +6,17 @@ mod export;
 #[cfg(feature = "fuzzing")]
 mod fuzzing;
 mod import;
+mod name;
 mod password;
+mod password_output;
 mod rules;
 mod show;
 
+pub(super) use change::{RotationArguments, setting};
 pub(super) use export::export_text;
 pub(super) use import::Plan as UserImport;
+pub(super) use password::Password;
+pub(super) use password_output::PasswordOutput;
 
 use super::connect::ConnectArguments;
 use super::output::Format;
@@ -30,7 +35,13 @@ pub(super) enum UserCommand {
     /// Example: `flotilla user add app --rules '~* &* +@all -@dangerous +flushdb +info +role +client|list'`
     Add(change::AddArguments),
     /// List the users.
-    Ls(ConnectArguments),
+    Ls {
+        /// List only the users of this tenant.
+        #[arg(long, value_name = "NAME")]
+        tenant: Option<String>,
+        #[command(flatten)]
+        connection: ConnectArguments,
+    },
     /// Show the rules, the role and the certificate name of a user.
     Show(NameArguments),
     /// Change a user. The change also applies to its open connections.
@@ -49,19 +60,20 @@ pub(super) enum UserCommand {
     ///
     /// Also reads the `user` lines of a redis.conf, and the output of ACL LIST or `flotilla user export`. It imports
     /// all users or none. Exits with code 2 if a line is invalid, and with code 4 if a user exists with other settings
-    /// and --replace is missing. Users that the file does not name are kept.
+    /// and --replace is missing. Users that the file does not name are kept. The missing tenants of an export are created
+    /// without keys.
     Import(import::ImportArguments),
     /// Write all users in the form that `flotilla user import` reads.
     ///
-    /// The lines hold the rules, the role, the certificate name and the hashes of the passwords, so keep them secret.
+    /// The lines hold the tenants, the rules, the roles, the certificate names and the hashes of the passwords, so keep them secret.
     /// Needs the role backup or admin.
     Export(export::ExportArguments),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct NameArguments {
-    /// The name of the user.
-    name: String,
+    #[command(flatten)]
+    name: name::UserName,
     #[command(flatten)]
     connection: ConnectArguments,
 }
@@ -69,7 +81,7 @@ pub(super) struct NameArguments {
 pub(super) fn run(command: &UserCommand, format: Format) -> Result<(), Failure> {
     match command {
         UserCommand::Add(arguments) => change::add(arguments, format),
-        UserCommand::Ls(connection) => show::list(connection, format),
+        UserCommand::Ls { tenant, connection } => show::list(tenant.as_deref(), connection, format),
         UserCommand::Show(NameArguments { name, connection }) => show::show(name, connection, format),
         UserCommand::Set(arguments) => change::set(arguments, format),
         UserCommand::Rotate(arguments) => change::rotate(arguments, format),

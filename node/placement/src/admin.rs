@@ -26,6 +26,7 @@ use std::time::Duration;
 
 pub use conditions::condition_for;
 pub use manual_leaders::manual_leaders;
+pub use ranges::check_border;
 pub use rules::Rules;
 pub use submit::{Channel, SubmittedRequest, operation_of, submit};
 

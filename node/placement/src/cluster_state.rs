@@ -4,6 +4,7 @@
 //! format.
 
 use crate::clients::ClientFacts;
+use crate::tenants::TenantRanges;
 use crate::usage::BorderWaits;
 use flotilla_meta::fault::{self, Fault};
 use flotilla_meta::{NodeState, Operation, Settings};
@@ -53,6 +54,9 @@ pub struct ClusterState {
     pub successors: BTreeMap<u64, u64>,
     /// The nodes at which the commands of the ranges enter.
     pub clients: ClientFacts,
+    /// The ranges of the tenants. [`ClusterState::encode`] appends them, because a node of 0.1.4 sends none.
+    #[serde(skip)]
+    pub tenants: TenantRanges,
 }
 
 /// The value of [`Node::unfit`] for a node whose link is up but which did not answer. This happens because a
@@ -62,12 +66,26 @@ pub const NO_ANSWER: &str = "it does not answer";
 impl ClusterState {
     /// Serializes the state for the command line.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_vec(self).expect("plain data always has a byte form")
+        let encoded = if self.tenants == TenantRanges::default() {
+            postcard::to_vec(self)
+        } else {
+            postcard::to_vec(&(self, &self.tenants))
+        };
+        encoded.expect("plain data always has a byte form")
     }
 
     /// Decodes the state that a node has sent. Returns `None` if the bytes are invalid.
     pub fn decode(bytes: &[u8]) -> Option<ClusterState> {
-        postcard::from_bytes(bytes).ok()
+        let (mut state, appended): (ClusterState, _) = postcard::take_from_bytes(bytes).ok()?;
+        state.tenants = postcard::from_bytes(appended).unwrap_or_default();
+        Some(state)
+    }
+
+    /// Returns the ID of the range that may be merged into `left`, which is its right neighbour unless a tenant's border
+    /// separates them.
+    pub(crate) fn mergeable_into(&self, left: u64) -> Option<u64> {
+        let next = self.ranges.get(&left)?.next;
+        next.filter(|next| !self.tenants.at_borders.contains(next))
     }
 
     /// Returns `true` if a follower of some range receives enough of its commands to become its leader.

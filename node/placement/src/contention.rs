@@ -80,8 +80,10 @@ impl Contention {
                 )
             })
         };
-        for (left, range) in &cluster_state.ranges {
-            let Some(right) = range.next else { continue };
+        for left in cluster_state.ranges.keys() {
+            let Some(right) = cluster_state.mergeable_into(*left) else {
+                continue;
+            };
             let waits = new_waits(left).1 + new_waits(&right).0;
             if waits > 0 {
                 let new = Border {
@@ -93,7 +95,7 @@ impl Contention {
                 self.borders.entry((*left, right)).or_insert(new).waits += waits;
             }
         }
-        let next = |left: &u64| cluster_state.ranges.get(left)?.next;
+        let next = |left: &u64| cluster_state.mergeable_into(*left);
         self.borders
             .retain(|(left, right), border| next(left) == Some(*right) && border.advance(now));
         self.counts.extend(&cluster_state.border_waits);

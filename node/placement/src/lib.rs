@@ -64,6 +64,7 @@ pub mod relief;
 mod replica_count;
 pub mod steps;
 pub mod succession;
+pub mod tenants;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub mod usage;

@@ -89,7 +89,7 @@ mod tests;
 pub use audits::{AuditResult, Audits, Barred, Finding};
 pub use expiries::{DueWork, Expiries};
 pub use leases::{Closed, LEASED_BYTES_MAX, LeasedRange, Leases};
-pub use loads::{Load, Loads};
+pub use loads::{Load, Loads, RangeSize};
 pub use side_thread::{SideJob, SideThread};
 
 /// The state machine of one worker's groups.
@@ -843,7 +843,7 @@ impl LocalGroup {
 
     fn publish(&mut self, range_stats: RangeStats) {
         self.timers.publish(&range_stats, self.repairs.is_unfinished());
-        self.load.weighs(range_stats.bytes);
+        self.load.weighs(range_stats.keys, range_stats.bytes);
         self.row_bytes = range_stats.row_bytes;
         self.last_change = range_stats.last_change;
         self.is_fenced = range_stats.is_fenced;

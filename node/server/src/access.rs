@@ -11,7 +11,7 @@
 //!
 //! A node that has lost contact may have missed an edit, so it serves keys only under a lease (`renewal.rs`).
 //! `upkeep.rs` makes the changes that no client sends: it stores the first table of a new cluster, and lists the nodes
-//! that have left.
+//! that have left. `tenants.rs` prepares the ranges of the tenants that an edit creates.
 //!
 //! The crate `flotilla-access` defines the table and the checks.
 
@@ -21,6 +21,7 @@ mod file;
 mod renewal;
 mod revocation;
 mod sync;
+mod tenants;
 mod upkeep;
 
 pub(crate) use file::LocalTable;

@@ -25,6 +25,7 @@ mod report;
 pub mod space;
 pub(crate) mod spans;
 pub mod stats;
+pub(crate) mod tenants;
 pub(crate) mod timeline;
 mod traffic;
 pub mod transactions;
@@ -122,6 +123,7 @@ pub(crate) struct Overview {
     pub(crate) timeline: Arc<timeline::Timeline>,
     /// The counters of the Redis commands, by command and by user.
     pub(crate) meters: Arc<flotilla_gateway::Meters>,
+    pub(crate) tenant_meter: tenants::TenantMeter,
     pub(crate) started: Instant,
     /// The runtime on which slow admin work is spawned.
     pub(crate) runtime: Handle,
@@ -292,9 +294,10 @@ impl Admin for Overview {
         } else {
             KeyNames::All
         };
+        let tenant = principal.tenant();
         self.runtime
             .clone()
-            .spawn(async move { done(self.serve_span(request, &names, timeout).await) });
+            .spawn(async move { done(self.serve_span(request, &names, tenant, timeout).await) });
     }
 }
 

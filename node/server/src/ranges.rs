@@ -2,7 +2,7 @@
 //!
 //! For the ranges that it leads, a node adds and moves replicas, splits, merges and audits the ranges, and
 //! reports them to the meta group. Other tasks transfer leadership away from an unhealthy node, remove expired
-//! keys, and truncate logs when disk space is short.
+//! keys and those of removed tenants, and truncate logs when disk space is short.
 
 mod apply_lag;
 pub(crate) mod audit;
@@ -25,4 +25,5 @@ pub(crate) mod split_journal;
 mod split_pace;
 pub(crate) mod statuses;
 pub(crate) mod step_aside;
+pub(crate) mod tenants;
 pub(crate) mod upkeep;

@@ -230,15 +230,17 @@ pub enum SplitWhy {
     Size,
     /// The range exceeded its load limit.
     Load,
+    /// A tenant needed ranges of its own.
+    Tenant,
 }
 
-const SPLIT_WHYS: [&str; 3] = ["order", "size", "load"];
+const SPLIT_WHYS: [&str; 4] = ["order", "size", "load", "tenant"];
 
 /// The metrics of the range splits and the expiry that this node performs.
 #[derive(Debug)]
 pub struct Ranges {
     /// The number of ranges created by splits, indexed by `SplitWhy`.
-    pub splits: [Counter; 3],
+    pub splits: [Counter; 4],
     /// The number of times that no key could divide the load of a hot range, indexed like [`INDIVISIBLE_REASONS`].
     pub indivisible: [Counter; INDIVISIBLE_REASONS.len()],
     /// The seconds since the deadline of the oldest expired key in the ranges that this node leads.
@@ -454,6 +456,7 @@ pub struct Metrics {
     pub own: cluster::OwnMetrics,
     pub runs: runs::Runs,
     pub security: security::Security,
+    pub tenants: tenants::Tenants,
     pub transactions: transactions::Transactions,
 }
 
@@ -480,6 +483,7 @@ impl Metrics {
             own: maker.own(),
             runs: maker.runs(),
             security: maker.security(),
+            tenants: maker.tenants(),
             transactions: maker.transactions(),
             log_dropped: maker.counter(
                 "flotilla_log_lines_dropped_total",
@@ -1071,6 +1075,7 @@ mod page;
 mod runs;
 pub(crate) mod security;
 pub mod tally;
+pub mod tenants;
 mod transactions;
 mod workers;
 

@@ -16,7 +16,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const BOARDS: [&str; 4] = ["overview", "ranges", "storage", "node"];
+const BOARDS: [&str; 5] = ["overview", "ranges", "storage", "node", "usage"];
 
 fn path(from_root: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(from_root)

@@ -1,16 +1,21 @@
 //! Reads and writes lists of users in the form of Redis, where each line is `user NAME RULE...`.
 //!
 //! The reader accepts an ACL file, a `redis.conf`, and the output of `ACL LIST` as `redis-cli` prints it. In addition
-//! to the rules, a line may have the words `role=ROLE` and `cert-name=NAME`. No error quotes a line, because the
-//! line may hold a password.
+//! to the rules, a line may have the words `role=ROLE`, `cert-name=NAME` and `tenant=NAME`. No error quotes a line, because
+//! the line may hold a password.
+//!
+//! The user of a tenant has its full name, such as `shop/analyst`. Its word `tenant=shop` makes Redis and older versions reject
+//! the line, because they would give that user the keys of everybody else.
 
 use super::rules;
-use flotilla_access::{Fingerprint, Role, Table, User};
+use flotilla_access::{DEFAULT_TENANT, Fingerprint, Role, Table, Tenant, User};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 const ROLE: &str = "role=";
 const CERTIFICATE: &str = "cert-name=";
+const TENANT: &str = "tenant=";
+const ADD_TENANT: &str = "flotilla tenant add ";
 const REVOKE: &str = "flotilla cert revoke --fingerprint";
 const STRICT: &str = "flotilla access strict";
 /// The directives of Redis and Valkey, separated by spaces. Any other line that is not a user is an error, because
@@ -26,6 +31,10 @@ const UNKNOWN_LINE: &str = "expected `user NAME RULE...`, with each user on one 
 pub(super) struct AclFile {
     /// The users by name, each with the number of its line.
     pub(super) users: BTreeMap<String, (usize, User)>,
+    /// The names of the users that belong to the tenant with which their name starts.
+    pub(super) tenant_users: BTreeSet<String>,
+    /// The tenants of an export by name, without their IDs.
+    pub(super) tenants: BTreeMap<String, Tenant>,
     /// The revoked keys of an export.
     pub(super) revoked: Vec<Fingerprint>,
     /// Whether the file is the export of a cluster with strict access.
@@ -110,6 +119,10 @@ impl AclFile {
     fn read_comment(&mut self, comment: &[u8]) -> Result<(), String> {
         let command = std::str::from_utf8(comment).unwrap_or_default().trim();
         self.is_strict |= command == STRICT;
+        if let Some(arguments) = command.strip_prefix(ADD_TENANT) {
+            let problem = "expected `# flotilla tenant add NAME [--max-bytes BYTES [--cache]]`";
+            self.tenants.extend([read_tenant(arguments).ok_or(problem)?]);
+        }
         if let Some(key) = command.strip_prefix(REVOKE) {
             let key = key.trim().parse();
             self.revoked
@@ -134,6 +147,11 @@ impl AclFile {
             } else if let Some(certificate) = text.strip_prefix(CERTIFICATE) {
                 let certificate = Some(certificate).filter(|name| is_name(name));
                 user.certificate = Some(certificate.ok_or("a name must follow `cert-name=`")?.to_owned());
+            } else if let Some(tenant) = text.strip_prefix(TENANT) {
+                if tenant == DEFAULT_TENANT || name.split_once('/').is_none_or(|(start, _)| start != tenant) {
+                    return Err("the name of a user with `tenant=NAME` must start with `NAME/`".to_owned());
+                }
+                self.tenant_users.insert(name.to_owned());
             } else {
                 acl_rules.push(word);
             }
@@ -144,6 +162,23 @@ impl AclFile {
             None => Ok(()),
         }
     }
+}
+
+/// Parses the arguments that [`tenant_comment`] writes.
+fn read_tenant(arguments: &str) -> Option<(String, Tenant)> {
+    let words = Vec::from_iter(arguments.split_whitespace());
+    let (name, limit, is_cache) = match words[..] {
+        [name] => (name, None, false),
+        [name, "--max-bytes", limit] => (name, Some(limit), false),
+        [name, "--max-bytes", limit, "--cache"] => (name, Some(limit), true),
+        _ => return None,
+    };
+    let tenant = Tenant {
+        max_bytes: limit.map(str::parse).transpose().ok()?,
+        is_cache,
+        ..Tenant::default()
+    };
+    Some((name.to_owned(), tenant))
 }
 
 /// Returns `false` for a word that cannot be a name, or that is the password of a line without a name.
@@ -235,7 +270,7 @@ fn unescape(letter: u8) -> u8 {
     }
 }
 
-/// Returns a line for each user of `table`. Comments list the commands that recreate its revocations and its mode.
+/// Returns a line for each user of `table`. Comments list the commands that recreate its tenants, its revocations and its mode.
 pub(super) fn render(table: &Table) -> String {
     let users = table.users.iter().map(|(name, user)| {
         let mut user = User::clone(user);
@@ -247,11 +282,26 @@ pub(super) fn render(table: &Table) -> String {
     });
     let revoked = table.revoked.keys().map(|key| format!("# {REVOKE} {key}"));
     let strict = table.strict.then(|| format!("# {STRICT}"));
-    users
+    let tenants = table.tenants.iter().filter(|(_, tenant)| !tenant.id.is_default());
+    tenants
+        .map(|(name, tenant)| tenant_comment(name, tenant))
+        .chain(users)
         .chain(revoked)
         .chain(strict)
         .map(|line| line + "\n")
         .collect()
+}
+
+fn tenant_comment(name: &str, tenant: &Tenant) -> String {
+    let limit = tenant.max_bytes.map(|bytes| format!(" --max-bytes {bytes}"));
+    let kind = if tenant.is_cache { " --cache" } else { "" };
+    format!("# {ADD_TENANT}{name}{}{kind}", limit.unwrap_or_default())
+}
+
+/// Returns the name of the tenant of the stored `user` with this full `name`, or `None` for the default tenant.
+pub(super) fn tenant_of<'n>(name: &'n str, user: &User) -> Option<&'n str> {
+    let (tenant, _) = name.split_once('/')?;
+    (!user.tenant.is_default()).then_some(tenant)
 }
 
 /// Returns the line from which [`parse`] recreates `user`.
@@ -261,6 +311,7 @@ pub(super) fn line(name: &str, user: &User) -> String {
     words.extend(rules.split(' ').map(str::to_owned));
     words.extend(user.role.map(|role| format!("{ROLE}{role}")));
     words.extend(user.certificate.iter().map(|name| format!("{CERTIFICATE}{name}")));
+    words.extend(tenant_of(name, user).map(|tenant| format!("{TENANT}{tenant}")));
     words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
 }
 

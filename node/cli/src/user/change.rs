@@ -1,18 +1,17 @@
 //! `flotilla user add`, `set`, `rotate` and `rm`, each of which changes one user.
 
+use super::name::UserName;
 use super::password::Password;
+use super::password_output::PasswordOutput;
 use super::{rules, show};
-use crate::access_client::{
-    self, change_item, edit, may_have_applied, report, unchanged, warn_of_unconfirmed,
-};
+use crate::access_client::{self, edit, report, unchanged};
 use crate::connect::{ConnectArguments, with_client};
+use crate::layout::Layout;
 use crate::layout::Part::Line;
-use crate::layout::{Layout, Style};
 use crate::output::{self, Format};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgGroup, Args};
-use flotilla_access::{Applied, Edit, Existence, Role, Setting, UserChange};
-use flotilla_client::Client;
+use flotilla_access::{Edit, Existence, Role, Setting, UserChange};
 use flotilla_config::exit::{Code, Failure};
 use serde_json::json;
 use std::path::PathBuf;
@@ -32,8 +31,8 @@ const ROTATED: &str =
 /// The flags that `add` and `set` share.
 #[derive(Debug, Args)]
 struct UserArguments {
-    /// The name of the user.
-    name: String,
+    #[command(flatten)]
+    name: UserName,
     /// Redis ACL rules for commands, keys and databases, such as '~app:* +@read'.
     #[arg(long, value_name = "RULES", allow_hyphen_values = true)]
     rules: Vec<String>,
@@ -88,16 +87,37 @@ pub(crate) struct SetArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RotateArguments {
-    /// The name of the user.
-    name: String,
+    #[command(flatten)]
+    name: UserName,
+    #[command(flatten)]
+    rotation: RotationArguments,
+    #[command(flatten)]
+    connection: ConnectArguments,
+}
+
+/// The flags that the rotations of users and of tenants share.
+#[derive(Debug, Args)]
+pub(crate) struct RotationArguments {
     /// Read the new password from this file, or from standard input with `-`, instead of generating it.
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     /// Remove all passwords except the newest.
     #[arg(long, conflicts_with = "password_file")]
-    finish: bool,
-    #[command(flatten)]
-    connection: ConnectArguments,
+    pub(crate) finish: bool,
+}
+
+impl RotationArguments {
+    /// Completes `change` to this step of the rotation, and returns it with the new password, if it adds one.
+    pub(crate) fn edit(&self, change: UserChange) -> Result<(Edit, Option<Password>), Failure> {
+        let file = self.password_file.as_deref();
+        let password = (!self.finish).then(|| Password::new(file)).transpose()?;
+        let change = UserChange {
+            rules: password.iter().map(Password::rule).collect(),
+            keep_newest_password: self.finish,
+            ..change
+        };
+        Ok((Edit::SetUsers(vec![change]), password))
+    }
 }
 
 /// Rejects a path, because the other flags for certificates take files, and this name would never match.
@@ -128,7 +148,8 @@ impl UserArguments {
     }
 }
 
-fn setting<T>(value: Option<T>, clears: bool) -> Setting<T> {
+/// Returns the change of a field that one flag sets to `value`, and another one `clears`.
+pub(crate) fn setting<T>(value: Option<T>, clears: bool) -> Setting<T> {
     match value {
         Some(value) => Setting::Set(value),
         None if clears => Setting::Clear,
@@ -148,20 +169,19 @@ pub(super) fn add(arguments: &AddArguments, format: Format) -> Result<(), Failur
         .transpose()?;
     let rules = ["on".to_owned()].into_iter().chain(given);
     let change = UserChange {
-        name: user.name.clone(),
-        existence: Existence::Absent,
         rules: rules.chain(password.as_ref().map(Password::rule)).collect(),
         role: setting(user.role, false),
         certificate: setting(user.certificate(), false),
-        ..UserChange::default()
+        ..user.name.change(Existence::Absent)
     };
-    let output = Output::new(&user.name, password, format);
+    let name = user.name.full();
+    let output = PasswordOutput::new("user", &name, password, format);
     with_client(connection, async |client| {
-        match output.submit(client, change).await {
+        match output.submit(client, Edit::SetUsers(vec![change])).await {
             Ok(applied) => output.report(&applied, added_layout(user)),
             Err(failure) if failure.code == Code::Conflict && arguments.if_not_exists => {
                 let table = access_client::table(client).await?.table;
-                if !table.users.contains_key(&user.name) {
+                if !table.users.contains_key(&name) {
                     return Err(failure);
                 }
                 output.report(&unchanged(table.version), &[Line(EXISTS)])
@@ -197,44 +217,37 @@ pub(super) fn set(arguments: &SetArguments, format: Format) -> Result<(), Failur
     rules.extend((needs_password || user.no_password).then(|| "resetpass".to_owned()));
     rules.extend(given.into_iter().chain(password.as_ref().map(Password::rule)));
     let change = UserChange {
-        name: user.name.clone(),
-        existence: Existence::Present,
         rules,
         role: setting(user.role, arguments.no_role),
         certificate: setting(user.certificate(), arguments.no_cert),
-        ..UserChange::default()
+        ..user.name.change(Existence::Present)
     };
-    let output = Output::new(&user.name, password, format);
+    let name = user.name.full();
+    let output = PasswordOutput::new("user", &name, password, format);
     with_client(connection, async |client| {
-        let applied = output.submit(client, change).await?;
+        let applied = output.submit(client, Edit::SetUsers(vec![change])).await?;
         output.report(&applied, &[Line(CHANGED)])?;
         // The result of rules is not obvious, because they add to the old ones. The read fails if the caller has
         // just removed its own role.
         if format != Format::Json
             && let Ok(copy) = access_client::table(client).await
-            && let Some(stored) = copy.table.users.get(&user.name)
+            && let Some(stored) = copy.table.users.get(&name)
         {
-            output.describe(&show::details(&user.name, stored));
+            output.describe(&show::details(&name, stored));
         }
         Ok(())
     })
 }
 
 pub(super) fn rotate(arguments: &RotateArguments, format: Format) -> Result<(), Failure> {
-    let name = &arguments.name;
-    let file = arguments.password_file.as_deref();
-    let password = (!arguments.finish).then(|| Password::new(file)).transpose()?;
-    let change = UserChange {
-        name: name.clone(),
-        existence: Existence::Present,
-        rules: password.iter().map(Password::rule).collect(),
-        keep_newest_password: arguments.finish,
-        ..UserChange::default()
-    };
-    let output = Output::new(name, password, format);
+    let name = arguments.name.full();
+    let (change, password) = arguments
+        .rotation
+        .edit(arguments.name.change(Existence::Present))?;
+    let output = PasswordOutput::new("user", &name, password, format);
     with_client(&arguments.connection, async |client| {
         let applied = output.submit(client, change).await?;
-        let layout: Layout = if arguments.finish {
+        let layout: Layout = if arguments.rotation.finish {
             &[Line(ROTATED)]
         } else {
             &[Line(ROTATING)]
@@ -243,11 +256,17 @@ pub(super) fn rotate(arguments: &RotateArguments, format: Format) -> Result<(), 
     })
 }
 
-pub(super) fn remove(name: &str, connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
-    let change = Edit::RemoveUsers(vec![name.to_owned()]);
-    let applied = with_client(connection, async |client| edit(client, change).await)?;
+pub(super) fn remove(user: &UserName, connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
+    let name = user.full();
+    let applied = with_client(connection, async |client| {
+        // Without the tenant, the full name could be that of a user of the default tenant.
+        if user.has_tenant() {
+            user.find(&access_client::table(client).await?.table)?;
+        }
+        edit(client, Edit::RemoveUsers(vec![name.clone()])).await
+    })?;
     if applied.count == 0 {
-        return Err(show::no_such_user(name));
+        return Err(user.not_found());
     }
     report(
         &applied,
@@ -256,65 +275,4 @@ pub(super) fn remove(name: &str, connection: &ConnectArguments, format: Format) 
         format,
     );
     Ok(())
-}
-
-/// The output of a command that may generate a password. If it does, standard output gets nothing but that
-/// password, so that a script can capture it.
-struct Output<'a> {
-    user: &'a str,
-    generated: Option<String>,
-    format: Format,
-}
-
-impl<'a> Output<'a> {
-    fn new(user: &'a str, password: Option<Password>, format: Format) -> Output<'a> {
-        Output {
-            user,
-            generated: password.and_then(|password| password.generated),
-            format,
-        }
-    }
-
-    /// Applies `change`. If the outcome is unknown, it prints the generated password, which may be valid now.
-    async fn submit(&self, client: &Client, change: UserChange) -> Result<Applied, Failure> {
-        let outcome = edit(client, Edit::SetUsers(vec![change])).await;
-        let (Err(failure), Some(password)) = (&outcome, &self.generated) else {
-            return outcome;
-        };
-        if !may_have_applied(failure) {
-            return outcome;
-        }
-        let item = json!({ "user": self.user, "password": password, "changed": null });
-        self.format.print("AccessChangeList", item, &[Line("{password}")]);
-        Err(failure.clone().hint(format!(
-            "keep the password on standard output; when the cluster is healthy, check with `flotilla user show {}`",
-            self.user
-        )))
-    }
-
-    /// Prints the result. Fails if a generated password was stored, but could not be written.
-    fn report(&self, applied: &Applied, layout: Layout) -> Result<(), Failure> {
-        let password = self.generated.as_ref().filter(|_| applied.count > 0);
-        let details = json!({ "user": self.user, "password": password });
-        if self.format == Format::Json {
-            report(applied, details, layout, self.format);
-        } else {
-            self.describe(&Style::from(self.format).render(&change_item(applied, details), layout));
-            password.into_iter().for_each(|password| output::print(password));
-            warn_of_unconfirmed(applied);
-        }
-        if password.is_some() && output::ended().is_some() {
-            let message = "the password was stored, but could not be written to standard output";
-            let hint = format!("generate another one with `flotilla user rotate {}`", self.user);
-            return Err(Failure::new(Code::Failed, message).hint(hint));
-        }
-        Ok(())
-    }
-
-    fn describe(&self, text: &str) {
-        match self.generated {
-            Some(_) => output::remark(text),
-            None => output::print(text),
-        }
-    }
 }

@@ -22,6 +22,7 @@ impl UserFiles {
         let seeds = [
             "user app on >secret ~app:* %R~shared:* &news +@all -@dangerous db=0,1\nuser ops role=admin cert-name=ops\n",
             "port 6379\r\nrequirepass x\r\nuser app on \">two words\\x21\" '~it\\'s' +config|get\r\n",
+            "# flotilla tenant add shop --max-bytes 2097152 --cache\nuser shop/default on >secret tenant=shop\n",
             "1) \"user default on nopass ~* &* +@all\"\n",
         ];
         seeds.map(Vec::from).into()

@@ -1,4 +1,4 @@
-//! `flotilla user import`, which creates the users of a file in one edit.
+//! `flotilla user import`, which creates the missing tenants of a file, and then its users in one edit.
 
 use super::acl_file::{self, AclFile};
 use crate::access_client::{edit, report, table_with_hashes, unchanged};
@@ -9,12 +9,13 @@ use crate::output::Format;
 use crate::small_file;
 use clap::Args;
 use flotilla_access::{
-    Applied, DEFAULT_USER, Edit, Existence, Fingerprint, Right, Rights, Setting, Table, User, UserChange,
+    Applied, DEFAULT_TENANT, DEFAULT_USER, Edit, Existence, Fingerprint, Right, Rights, Setting, Table,
+    Tenant, TenantChange, User, UserChange, full_name,
 };
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 const LAYOUT: Layout = &[
@@ -74,6 +75,8 @@ fn read(arguments: &ImportArguments, name: &str) -> Result<AclFile, Failure> {
 pub(crate) struct Plan {
     /// The version of the table that the file was compared with.
     version: u64,
+    /// The tenants to create. They have no password until their users are imported.
+    tenants: Vec<TenantChange>,
     /// The users to add or replace. Each change requires that its user still exists, or still does not.
     changes: Vec<UserChange>,
     /// The users that are already stored as the file defines them.
@@ -87,6 +90,7 @@ pub(crate) struct Plan {
 impl Plan {
     /// The layout of [`Plan::json`].
     pub(crate) const LAYOUT: Layout = &[
+        Line("{tenants?}[{dryRun?}would add|added] {tenants:count tenant}: {tenants:list}"),
         Line("{added?}[{dryRun?}would add|added] {added:count user}: {added:list}"),
         Line("{replaced?}[{dryRun?}would replace|replaced] {replaced:count user}: {replaced:list}"),
         Line("{unchanged?}[{dryRun?}would keep|kept] {unchanged:count identical user}: {unchanged:list}"),
@@ -95,14 +99,29 @@ impl Plan {
         Each("notes", &[Line("note: {}")]),
     ];
 
-    /// Plans the import of the users that a backup holds as `text`.
-    pub(crate) async fn of_backup(client: &Client, text: &str, may_replace: bool) -> Result<Plan, Failure> {
+    /// Plans the import of the users that a backup holds as `text`. Only the users of `tenants` are imported,
+    /// and the restore creates those that are missing.
+    pub(crate) async fn of_backup(
+        client: &Client,
+        text: &str,
+        tenants: &BTreeSet<String>,
+        may_replace: bool,
+    ) -> Result<Plan, Failure> {
         let name = "the users of the backup";
-        let file = acl_file::parse(text.as_bytes(), false).map_err(|problem| {
+        let mut file = acl_file::parse(text.as_bytes(), false).map_err(|problem| {
             Failure::new(Code::NewerFormat, format!("{name}, {problem}"))
                 .hint("nothing was changed; use the version of flotilla that wrote the backup")
         })?;
+        file.tenants.retain(|tenant, _| tenants.contains(tenant));
+        file.users.retain(|user, _| {
+            let parts = user.split_once('/').filter(|_| file.tenant_users.contains(user));
+            tenants.contains(parts.map_or(DEFAULT_TENANT, |(tenant, _)| tenant))
+        });
         let prepared = Plan::prepare(client, file, name, may_replace).await;
+        let prepared = prepared.map(|plan| Plan {
+            tenants: Vec::new(),
+            ..plan
+        });
         prepared.map_err(|failure| match failure.code {
             Code::Conflict => {
                 failure.hint("nothing was changed; note that --replace also replaces existing keys")
@@ -128,11 +147,15 @@ impl Plan {
         for key in &self.revoked {
             edit(client, Edit::Revoke(*key, "imported".to_owned())).await?;
         }
+        if !self.tenants.is_empty() {
+            edit(client, Edit::SetTenants(self.tenants.clone())).await?;
+        }
         edit(client, Edit::SetUsers(self.changes.clone())).await
     }
 
     /// Compares `file` with `table`. The error starts with the number of a line that conflicts with the table.
     fn new(file: AclFile, table: &Table, may_replace: bool) -> Result<Plan, String> {
+        check_tenants(&file, table)?;
         let mut plan = Plan {
             version: table.version,
             notes: file.notes,
@@ -143,6 +166,7 @@ impl Plan {
                 .collect(),
             ..Plan::default()
         };
+        plan.add_tenants(file.tenants, table);
         if file.is_strict && !table.strict {
             let note = "the mode of access is not imported, so run `flotilla access strict`";
             plan.notes.push(note.to_owned());
@@ -162,7 +186,19 @@ impl Plan {
                 ));
             }
             let before = table.users.get(&name).map(|before| &**before);
-            let change = change(&name, &user, before.is_some());
+            let mut change = change(&name, &user, before.is_some());
+            if let Some((tenant, short_name)) =
+                name.split_once('/').filter(|_| file.tenant_users.contains(&name))
+            {
+                // The node then rejects the change if the tenant has been removed meanwhile.
+                change.tenant = Some(tenant.to_owned());
+                short_name.clone_into(&mut change.name);
+                // A new tenant already has its user `default` when the users are imported.
+                if before.is_none() {
+                    change.existence = Existence::Any;
+                }
+            }
+            user.tenant = before.map(|before| before.tenant).unwrap_or_default();
             user.role = user.role.or(before.and_then(|before| before.role));
             user.certificate = user
                 .certificate
@@ -175,7 +211,7 @@ impl Plan {
                 plan.notes.push(format!(
                     "line {line}: the user default is skipped, because it has all rights and no password"
                 ));
-            } else if before.is_some() && !may_replace {
+            } else if before.is_some_and(|before| !is_blank_default(&name, before)) && !may_replace {
                 return Err(format!(
                     "line {line}: the user {name} exists with other settings; pass --replace to replace it"
                 ));
@@ -188,21 +224,70 @@ impl Plan {
         Ok(plan)
     }
 
-    fn names(&self, existence: Existence) -> Vec<String> {
-        let changes = self.changes.iter().filter(|change| change.existence == existence);
-        changes.map(|change| change.name.clone()).collect()
+    /// Plans the creation of those `tenants` that `table` lacks. The others keep their settings, because a lower limit would
+    /// make a cache delete keys.
+    fn add_tenants(&mut self, tenants: BTreeMap<String, Tenant>, table: &Table) {
+        for (name, wanted) in tenants {
+            match table.tenant(&name) {
+                Some(tenant)
+                    if (tenant.max_bytes, tenant.is_cache) == (wanted.max_bytes, wanted.is_cache) => {}
+                Some(_) => self.notes.push(format!(
+                    "the tenant {name} keeps its limit and its kind, which `flotilla tenant set` changes"
+                )),
+                None => self.tenants.push(TenantChange {
+                    name,
+                    existence: Existence::Absent,
+                    max_bytes: wanted.max_bytes.map_or(Setting::Keep, Setting::Set),
+                    is_cache: Some(wanted.is_cache),
+                    keyspace_events: None,
+                    rules: Vec::new(),
+                }),
+            }
+        }
+    }
+
+    /// Returns the full names of the users that are replaced if `exist` is set, and else of those that are added.
+    fn names(&self, exist: bool) -> Vec<String> {
+        let changes = self.changes.iter();
+        let changes = changes.filter(|change| (change.existence == Existence::Present) == exist);
+        let name =
+            |change: &UserChange| full_name(change.tenant.as_deref().unwrap_or(DEFAULT_TENANT), &change.name);
+        changes.map(name).collect()
     }
 
     pub(crate) fn json(&self, is_dry: bool) -> Value {
         json!({
-            "added": self.names(Existence::Absent),
-            "replaced": self.names(Existence::Present),
+            "tenants": Value::from_iter(self.tenants.iter().map(|tenant| tenant.name.as_str())),
+            "added": self.names(false),
+            "replaced": self.names(true),
             "unchanged": self.unchanged,
             "revoked": self.revoked,
             "notes": self.notes,
             "dryRun": is_dry,
         })
     }
+}
+
+/// Rejects a user of `file` that would end up in another tenant than the one that its line names.
+fn check_tenants(file: &AclFile, table: &Table) -> Result<(), String> {
+    for (name, (line, _)) in &file.users {
+        let Some((tenant, _)) = name
+            .split_once('/')
+            .filter(|(tenant, _)| *tenant != DEFAULT_TENANT)
+        else {
+            continue;
+        };
+        let exists = file.tenants.contains_key(tenant) || table.tenant(tenant).is_some();
+        let problem = match (file.tenant_users.contains(name), exists) {
+            (true, false) => format!("there is no tenant {tenant}; create it with `flotilla tenant add`"),
+            (false, true) => format!(
+                "the user {name} would belong to the tenant {tenant}; rename it, or add `tenant={tenant}`"
+            ),
+            _ => continue,
+        };
+        return Err(format!("line {line}: {problem}"));
+    }
+    Ok(())
 }
 
 /// Returns the change that makes a user equal to `user`.
@@ -224,6 +309,13 @@ fn change(name: &str, user: &User, exists: bool) -> UserChange {
         keep_newest_password: false,
         is_import: true,
     }
+}
+
+/// Returns `true` for the user that a restore creates with a tenant, before it imports the users.
+fn is_blank_default(name: &str, user: &User) -> bool {
+    let is_default =
+        !user.tenant.is_default() && flotilla_access::short_name(user.tenant, name) == DEFAULT_USER;
+    is_default && user.passwords.is_empty() && user.certificate.is_none() && user.rights == Rights::all()
 }
 
 /// Returns `true` for the user that every Redis lists until it is configured. Importing it would remove the password
@@ -284,6 +376,22 @@ mod tests {
              note: line 1: the user default is skipped, because it has all rights and no password\n\
              note: line 4: the user new has `nopass`, which works only on loopback or with a client certificate"
         );
+    }
+
+    #[test]
+    fn a_user_never_changes_its_tenant() {
+        let problem = plan("user shop/app on >a tenant=shop", true).unwrap_err();
+        assert!(
+            problem.starts_with("line 1: there is no tenant shop"),
+            "{problem}"
+        );
+        let problem = plan("# flotilla tenant add shop\nuser shop/app on >a", true).unwrap_err();
+        assert!(
+            problem.starts_with("line 2: the user shop/app would belong to the tenant shop"),
+            "{problem}"
+        );
+        assert!(acl_file::parse(b"user app on >a tenant=shop", false).is_err());
+        assert_eq!(plan("user shop/app on >a", true).unwrap().changes[0].tenant, None);
     }
 
     #[test]

@@ -10,15 +10,15 @@ use std::path::Path;
 const BYTES_MIN: usize = 16;
 
 /// A new password of a user.
-pub(super) struct Password {
+pub(crate) struct Password {
     hash: PasswordHash,
     /// The password itself, if this command has generated it and so must print it.
-    pub(super) generated: Option<String>,
+    pub(crate) generated: Option<String>,
 }
 
 impl Password {
     /// Reads the password from `file`, or generates one with 256 random bits if there is no file.
-    pub(super) fn new(file: Option<&Path>) -> Result<Password, Failure> {
+    pub(crate) fn new(file: Option<&Path>) -> Result<Password, Failure> {
         let Some(file) = file else {
             let text = hex::encode(random_bytes::<32>());
             return Ok(Password {
@@ -41,7 +41,7 @@ impl Password {
     }
 
     /// Returns the ACL rule that adds this password.
-    pub(super) fn rule(&self) -> String {
+    pub(crate) fn rule(&self) -> String {
         format!("#{}", self.hash)
     }
 }

@@ -1,5 +1,7 @@
 //! `flotilla user ls`, `show` and `whoami`. None of them prints the hash of a password.
 
+use super::acl_file;
+use super::name::{DEFAULT_FROM_OPTIONS, UserName};
 use crate::access_client::{self, warn_if_stale};
 use crate::connect::{ConnectArguments, with_client};
 use crate::inquire;
@@ -7,8 +9,10 @@ use crate::layout::Part::{Line, Table};
 use crate::layout::{Column, Layout, Style, left, right};
 use crate::output::Format;
 use flotilla_access::{DEFAULT_USER, User};
-use flotilla_config::exit::{Code, Failure};
+use flotilla_config::exit::Failure;
+use flotilla_kv::database::TenantId;
 use flotilla_server::admin::documents::Document;
+use flotilla_server::admin::documents::tenants::no_such_tenant;
 use serde_json::{Value, json};
 
 const COLUMNS: &[Column] = &[
@@ -22,6 +26,7 @@ const COLUMNS: &[Column] = &[
 
 const USER: Layout = &[
     Line("name         {name}"),
+    Line("tenant       {tenant}"),
     Line("state        [{enabled?}on|off]"),
     Line("passwords    [{nopass?}nopass|{passwords}]"),
     Line("role         [{role}|-]"),
@@ -37,9 +42,6 @@ const IDENTITY: Layout = &[
     Line("access       {strict:access}"),
 ];
 
-const DEFAULT_FROM_OPTIONS: &str =
-    "the user default is not stored, so each node's options resp.password and resp.default_user define it";
-
 /// Returns the table, and warns if it may be out of date.
 fn read(connection: &ConnectArguments) -> Result<flotilla_access::Table, Failure> {
     let copy = with_client(connection, access_client::table)?;
@@ -47,31 +49,25 @@ fn read(connection: &ConnectArguments) -> Result<flotilla_access::Table, Failure
     Ok(copy.table)
 }
 
-pub(super) fn list(connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
+/// Lists all users, or those of the tenant `only`.
+pub(super) fn list(only: Option<&str>, connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
     let table = read(connection)?;
-    let mut document = Document::new(
-        "UserList",
-        table.users.iter().map(|(name, user)| item(name, user)),
-    );
-    if !table.users.contains_key(DEFAULT_USER) {
+    let only = only
+        .map(|name| table.tenant(name).ok_or_else(|| no_such_tenant(name)))
+        .transpose()?;
+    let is_listed = |id: TenantId| only.is_none_or(|tenant| tenant.id == id);
+    let users = table.users.iter().filter(|(_, user)| is_listed(user.tenant));
+    let mut document = Document::new("UserList", users.map(|(name, user)| item(name, user)));
+    if is_listed(TenantId::DEFAULT) && !table.users.contains_key(DEFAULT_USER) {
         document.remarks.push(DEFAULT_FROM_OPTIONS.to_owned());
     }
     inquire::print(document, &[Table("items", COLUMNS)], format)
 }
 
-pub(super) fn show(name: &str, connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
+pub(super) fn show(name: &UserName, connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
     let table = read(connection)?;
-    let user = table.users.get(name).ok_or_else(|| no_such_user(name))?;
-    format.print("UserList", item(name, user), USER);
+    format.print("UserList", item(&name.full(), name.find(&table)?), USER);
     Ok(())
-}
-
-pub(super) fn no_such_user(name: &str) -> Failure {
-    match name {
-        DEFAULT_USER => Failure::new(Code::NotFound, DEFAULT_FROM_OPTIONS),
-        _ => Failure::new(Code::NotFound, format!("there is no user {name}"))
-            .hint("run `flotilla user ls` to list the users"),
-    }
 }
 
 /// Describes a user with one line for each column of the list.
@@ -80,7 +76,7 @@ pub(super) fn details(name: &str, user: &User) -> String {
 }
 
 fn item(name: &str, user: &User) -> Value {
-    json!({
+    let mut item = json!({
         "name": name,
         "enabled": user.enabled,
         "nopass": user.nopass,
@@ -88,7 +84,11 @@ fn item(name: &str, user: &User) -> Value {
         "role": user.role,
         "certificate": user.certificate,
         "rules": user.rights,
-    })
+    });
+    if let Some(tenant) = acl_file::tenant_of(name, user) {
+        item["tenant"] = json!(tenant);
+    }
+    item
 }
 
 pub(super) fn whoami(connection: &ConnectArguments, format: Format) -> Result<(), Failure> {
@@ -164,6 +164,7 @@ mod tests {
             certificate: "client-oncall".to_owned(),
             role: Some(Role::Operator),
             rules: Some("-@all".to_owned()),
+            tenant: TenantId::DEFAULT,
             strict: true,
         };
         let texts = [

@@ -293,6 +293,8 @@ pub struct RangeStats {
     pub first_due: Option<u64>,
     /// The total size of the range's user keys and values in bytes, or `None` while they are being recounted.
     pub bytes: Option<u64>,
+    /// The number of the range's keys, which is too low while `bytes` is `None`.
+    pub keys: u64,
     /// The average size of a key with its value, in bytes.
     pub row_bytes: u64,
     /// The number of commands and queries that the batch ran as steps of transactions.
@@ -483,6 +485,7 @@ impl Counters {
             first_deadline: (self.next_expiry != u64::MAX).then_some(self.next_expiry),
             first_due: self.first_due,
             bytes: self.uncounted.is_none().then_some(self.bytes),
+            keys: self.keys,
             row_bytes: self.bytes / self.keys.max(1),
             steps: 0,
             last_change: self.last_change(),

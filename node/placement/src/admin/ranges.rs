@@ -6,6 +6,7 @@ use super::{
 };
 use crate::cluster_state::{ClusterState, Node, Range, answers, is_draining, is_up};
 use crate::lost;
+use crate::tenants::BORDER_REASON;
 use crate::words::{counted, named};
 use flotilla_meta::limits::MERGED_BYTES_MAX;
 use flotilla_meta::{Command, NodeState, OperationKind, Planned};
@@ -45,6 +46,19 @@ pub(super) fn weigh(
         .hint("`flotilla range ls` lists the ranges in key order")),
         Change::Merge | Change::MergeWith { .. } => at.merge(),
     }
+}
+
+/// Refuses to merge the range `right` into its left neighbour if that would remove a border of a tenant.
+///
+/// # Errors
+///
+/// Returns a conflict in that case.
+pub fn check_border(cluster_state: &ClusterState, right: u64) -> Result<(), AdminError> {
+    if cluster_state.tenants.at_borders.contains(&right) {
+        let why = format!("range {right} cannot be merged into its left neighbour: {BORDER_REASON}");
+        return Err(conflict(why).hint("`flotilla range ls` shows the tenant of each range"));
+    }
+    Ok(())
 }
 
 impl TargetRange<'_> {
@@ -144,6 +158,7 @@ impl TargetRange<'_> {
             let why = format!("range {id} is the last range, or the next one is not known yet");
             return Err(conflict(why).hint("`flotilla range ls` lists the ranges in key order"));
         };
+        check_border(cluster_state, next)?;
         let right = TargetRange {
             cluster_state,
             id: next,

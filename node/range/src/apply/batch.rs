@@ -156,6 +156,7 @@ impl<'s, 'r, S: CachedState> Batch<'s, 'r, S> {
                     first_deadline: None,
                     first_due: None,
                     bytes: None,
+                    keys: 0,
                     row_bytes: 0,
                     steps: 0,
                     last_change: 0,

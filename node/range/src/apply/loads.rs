@@ -25,6 +25,7 @@ pub(super) struct RangeCounters {
     written: AtomicU64,
     /// The range's size in bytes plus one. Zero means that the size is being recounted.
     bytes: AtomicU64,
+    keys: AtomicU64,
     samples: Samples,
 }
 
@@ -74,8 +75,10 @@ impl RangeCounters {
         }
     }
 
-    /// Records the total size of the range's keys and values. `None` means that the size is being recounted.
-    pub(super) fn weighs(&self, bytes: Option<u64>) {
+    /// Records the number of the range's keys, and their total size with the values. `None` means that both are being
+    /// recounted.
+    pub(super) fn weighs(&self, keys: u64, bytes: Option<u64>) {
+        self.keys.store(keys, Ordering::Relaxed);
         let stored = bytes.map_or(0, |bytes| bytes.saturating_add(1));
         self.bytes.store(stored, Ordering::Relaxed);
     }
@@ -113,6 +116,15 @@ pub struct Load {
     /// The size of the range's keys and values in bytes, or `None` while it is being recounted, as after a
     /// split.
     pub bytes: Option<u64>,
+}
+
+/// The contents of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RangeSize {
+    /// The number of keys, including the expired ones that are still stored.
+    pub keys: u64,
+    /// The size of the keys and values in bytes.
+    pub bytes: u64,
 }
 
 /// The counters and rates of every range on this node.
@@ -153,6 +165,15 @@ impl Loads {
         let totals = live.map(look).collect();
         drop(groups);
         self.rates.lock().advance(now, totals);
+    }
+
+    /// Returns the current size of the local replica of `group`, or `None` if there is none or it is being recounted.
+    pub fn size(&self, group: GroupId) -> Option<RangeSize> {
+        let counters = self.groups.lock().get(&group)?.upgrade()?;
+        Some(RangeSize {
+            bytes: counters.totals().bytes?,
+            keys: counters.keys.load(Ordering::Relaxed),
+        })
     }
 
     /// Returns the load of each range as of the last sample.

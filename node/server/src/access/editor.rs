@@ -2,6 +2,7 @@
 
 use super::Synchronizer;
 use super::exchange::ExchangeResult;
+use super::tenants::adopt;
 use flotilla_access::catalog::level_of;
 use flotilla_access::{
     Actor, Applied, CommandId, Edit, EditDone, EditError, EditErrorKind, Editor, Judgement, LEASE, Policy,
@@ -18,6 +19,8 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 /// The time in which an edit must reach the meta group. Together with the wait for a lease to end, it is below
 /// the default timeout of clients.
 const EDIT_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The part of that time in which the range of a new tenant must be ready.
+const PREPARE_TIMEOUT: Duration = Duration::from_millis(2000);
 /// The time in which an edit reaches the connected nodes. Until then, they may renew the lease of another node.
 const SPREAD_TIME: Duration = Duration::from_millis(200);
 /// The time for which an edit waits for the other nodes to store the new table.
@@ -95,6 +98,7 @@ impl Synchronizer {
         edit: &Edit,
         may_be_written: &mut bool,
     ) -> Result<(u64, usize), EditError> {
+        let prepared_by = (Instant::now() + PREPARE_TIMEOUT).into_std();
         let _editing = self.editing.lock().await;
         let mut written_count = 1;
         loop {
@@ -114,6 +118,15 @@ impl Synchronizer {
             check_size(policy.table(), &table, actor, self.meta.allows(ATOMIC_LEVEL))?;
             self.check_level(&table)?;
             let by = format!("{} at {}", actor.user, actor.address.ip());
+            let prepared = self.prepare_tenants(&policy, &table, prepared_by).await;
+            if let Some(orphan) =
+                prepared.map_err(|error| if *may_be_written { unavailable(true) } else { error })?
+            {
+                let (adoption, table) = adopt(&policy, actor, orphan)?;
+                // The next round reads the table again, and so finds out whether this write has succeeded.
+                let _ = self.write_meta(previous, &table, adoption.summary(), by).await;
+                continue;
+            }
             let was_unknown = std::mem::replace(may_be_written, true);
             written_count = count;
             match self.write_meta(previous, &table, edit.summary(), by).await {

@@ -14,6 +14,7 @@ use super::LocalTable;
 use super::exchange::ExchangeResult;
 use super::revocation::enforce_revocations;
 use crate::meta_client::MetaClient;
+use crate::ranges::split::Splitter;
 use flotilla_access::Table;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{Failed, NodeList, StoredAccess};
@@ -47,6 +48,8 @@ pub(crate) struct Synchronizer {
     pub(crate) node_list: watch::Receiver<NodeList>,
     /// The name in the certificate of the first admin, if this node has founded the cluster with 0.1.5 or later.
     pub(crate) first_admin: Option<String>,
+    /// Prepares the ranges of new tenants.
+    pub(crate) splitter: Splitter,
     /// Serializes the edits through this node, so that they do not conflict with each other.
     pub(crate) editing: tokio::sync::Mutex<()>,
 }

@@ -18,6 +18,7 @@ mod source;
 pub mod space;
 pub mod status;
 mod stuck;
+pub mod tenants;
 
 pub use document::{Document, bound_json, json_bytes, no_such, unhealthy};
 pub use source::{GLANCE, RemoteSource, Source, not_understood};
@@ -108,6 +109,9 @@ pub enum Query {
         query: SpaceQuery,
         prefixes: usize,
     },
+    Tenants {
+        only: Option<String>,
+    },
 }
 
 /// The JSON in a client's `Inquire` that asks for a document. The response is a `Result<Document, Failure>`.
@@ -147,16 +151,20 @@ impl Query {
             Query::Status => Ok(status::read(source).await?.document()),
             Query::Ranges => {
                 let rows = source.ranges().await?;
-                in_background(move || Ok(ranges::list(&rows))).await
+                let list = in_background(move || Ok(ranges::list(&rows))).await?;
+                Ok(tenants::name_in_ranges(source, list))
             }
-            Query::Range { id } => ranges::show(source, id).await,
+            Query::Range { id } => Ok(tenants::name_in_ranges(source, ranges::show(source, id).await?)),
             Query::Locate { keys } => {
                 source.check_databases(&keys)?;
                 let rows = source.ranges().await?;
                 let names = source.names().clone();
                 in_background(move || ranges::locate(&rows, &keys, &names)).await
             }
-            Query::HotRanges { limit, by } => ranges::hot(source, by, limit as usize).await,
+            Query::HotRanges { limit, by } => {
+                let list = ranges::hot(source, by, limit as usize).await?;
+                Ok(tenants::name_in_ranges(source, list))
+            }
             Query::RangeCheck => check::run(source).await,
             Query::RangeExplanation { id } => balance::range_story(&source.state_with_health().await?, id),
             Query::Nodes => nodes::list(source).await,
@@ -180,7 +188,12 @@ impl Query {
             Query::Space { query, prefixes } => Ok(space::document(
                 &source.inquire(&Question::Space { query }).await?,
                 prefixes,
+                tenants::policy_of(source).as_deref(),
             )),
+            Query::Tenants { only } => {
+                let survey = tenants::survey(source).await?;
+                in_background(move || tenants::list(&survey, only.as_deref())).await
+            }
             Query::BalanceStatus => Ok(balance::status(&source.cluster_state().await?)),
             Query::BalanceRules => Ok(balance::rules(&source.cluster_state().await?)),
             Query::BalancePlan { assumed } => {

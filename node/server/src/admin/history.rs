@@ -115,6 +115,7 @@ impl Overview {
             interval.tick().await;
             let mark = self.mark();
             let counts = self.meters.take_interval();
+            self.tenant_meter.sample();
             self.history.lock().end_interval(mark, counts);
             let (behind, used, traffic) = tokio::join!(
                 self.behind(&mut lagging),

@@ -87,6 +87,8 @@ pub enum Question {
     Outages { since_ms: u64 },
     /// Requests the addresses of the node's Redis ports without TLS and with TLS, as `[Option<String>; 2]`.
     ClientAddresses,
+    /// Requests the ranges that the node leads and the commands of its clients, by tenant, as `TenantReport`.
+    Tenants,
     /// Requests the node's `NodeView`.
     View { query: ViewQuery },
     /// Requests the key that divides the load of a range that the node leads, as `Result<Vec<u8>, Rejection>`. The
@@ -134,6 +136,7 @@ impl Question {
             | Question::Timeline { .. }
             | Question::Outages { .. }
             | Question::ClientAddresses
+            | Question::Tenants
             | Question::NodeAccess => (Right::Inspect, "inspect the cluster"),
         }
     }
@@ -303,6 +306,7 @@ impl Overview {
             Question::Timeline { since_ms } => encode(&self.timeline.since(*since_ms)),
             Question::Outages { since_ms } => encode(&self.timeline.outages_since(*since_ms)),
             Question::ClientAddresses => encode(&super::connection::client_addresses(&self.options)),
+            Question::Tenants => encode(&self.tenant_report()),
             Question::NodeKeys => encode(&node_keys(&self.transport)),
             Question::Slow { reset: false } => encode(&self.slow.requests()),
             Question::Slow { reset: true } => encode(&self.slow.take()),

@@ -7,8 +7,10 @@
 use super::Overview;
 use super::heat::{border_text, rounded};
 use super::inquiry::Question;
+use super::tenants::tenant_label;
 use flotilla_access::{KeyNames, User};
 use flotilla_config::options::ClientCertificates;
+use flotilla_kv::database::TenantId;
 use flotilla_meta::NodeState;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_placement::health::TROUBLES;
@@ -32,6 +34,7 @@ impl Overview {
     pub(crate) async fn ranges_json(self: Arc<Self>, names: KeyNames) -> Option<String> {
         let (used, verdict) = tokio::join!(self.all_used(true), self.monitor.recent());
         let write = move || {
+            let policy = self.guard.policy();
             let range = |range: &RangeDescriptor| {
                 let (_, rates, bytes) = used.get(&range.group.0).copied().unwrap_or_default();
                 let [reads, writes, written] = rates.map(|rate| rounded(rate.into()));
@@ -47,6 +50,7 @@ impl Overview {
                     "id": range.group.0,
                     "start": border_text(&range.start, &names),
                     "end": range.end.as_deref().map(|end| border_text(end, &names)),
+                    "tenant": tenant_label(&policy, TenantId::of(&range.start)),
                     "leader": leader,
                     "homes": homes,
                     "states": verdict.range(id).map(|range| &range.states),

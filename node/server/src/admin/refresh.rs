@@ -104,6 +104,7 @@ impl Overview {
         feed_age.set(shown(age_ms / 1000));
         own.memory_limit.set(shown(memory::allowed()));
         self.metrics.audits.barred.set(self.audits.barred().len() as i64);
+        self.metrics.tenants.export(|| self.tenant_samples());
         self.refresh_led();
     }
 

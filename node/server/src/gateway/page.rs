@@ -49,6 +49,7 @@ const FILES: &[(&str, &str)] = &[
     ("/ui/health.js", include_str!("page/health.js")),
     ("/ui/requests.js", include_str!("page/requests.js")),
     ("/ui/space.js", include_str!("page/space.js")),
+    ("/ui/tenants.js", include_str!("page/tenants.js")),
     ("/ui/timeline.js", include_str!("page/timeline.js")),
     ("/ui/style.css", include_str!("page/style.css")),
 ];
@@ -65,6 +66,7 @@ const DOCUMENTS: &[&str] = &[
     "/ui/space.json",
     "/ui/stats.json",
     "/ui/status.json",
+    "/ui/tenants.json",
     "/ui/timeline.json",
     "/ui/top.json",
 ];
@@ -174,6 +176,7 @@ async fn document(
                 },
                 "/ui/space.json" => space(parameters, &headers, &names)?,
                 "/ui/stats.json" => Query::NodeStats,
+                "/ui/tenants.json" => Query::Tenants { only: None },
                 "/ui/top.json" => Query::Top { limit: LISTED },
                 _ => Query::Status,
             };

@@ -5,7 +5,9 @@ use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::{catch_up, gossip, live_peers};
 use crate::ranges::replicas::{STATUS_TIMEOUT, await_status};
 use crate::ranges::split_auto::AutoSplit;
+use flotilla_access::Guard;
 use flotilla_meta::fault::Fault;
+use flotilla_placement::tenants::is_kept;
 use flotilla_range::apply::Loads;
 use flotilla_range::view::space_rejections::SpaceRejections;
 use flotilla_range::workers::transfers::TransferBoard;
@@ -37,6 +39,10 @@ pub trait LocalNode {
     /// divided, and an error if the split has failed.
     fn keep_first_part(&self, _group: GroupId, _bytes: u64) -> impl Future<Output = Result<bool, String>> {
         std::future::ready(Ok(false))
+    }
+    /// Returns `true` if `border` belongs to a tenant, so that no merge may remove it.
+    fn keeps_border(&self, _border: &[u8]) -> bool {
+        false
     }
     /// Changes the group's membership, as `Raft::change_membership` does.
     fn change(&self, group: GroupId, changes: Vec<MemberChange>)
@@ -78,6 +84,7 @@ pub(crate) struct Process {
     pub(crate) space_rejections: Arc<SpaceRejections>,
     pub(crate) transfers: Arc<TransferBoard>,
     pub(crate) auto_split: Arc<AutoSplit>,
+    pub(crate) guard: Arc<Guard>,
 }
 
 impl LocalNode for Process {
@@ -103,6 +110,11 @@ impl LocalNode for Process {
 
     async fn keep_first_part(&self, group: GroupId, bytes: u64) -> Result<bool, String> {
         self.auto_split.split_for_merge(group, bytes).await
+    }
+
+    fn keeps_border(&self, border: &[u8]) -> bool {
+        let policy = self.guard.policy();
+        is_kept(border, |tenant| policy.has_removed(tenant))
     }
 
     async fn change(&self, group: GroupId, changes: Vec<MemberChange>) -> Result<(), Failure> {

@@ -101,8 +101,8 @@ pub(crate) enum SplitPoints {
 
 /// The size of a key span, in keys and in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-struct Weight {
-    keys: u64,
+pub(super) struct Weight {
+    pub(super) keys: u64,
     bytes: u64,
 }
 
@@ -298,7 +298,7 @@ impl Splitter {
             while let Some(from) = next {
                 // The leader already knows the size of the whole range, unless it is still counting.
                 let most = if keys.is_empty() { u32::MAX } else { WEIGHED_KEYS };
-                let found = self.weigh(&from, end, most, job).await?;
+                let found = self.weigh_for(job, &from, end, most).await?;
                 weight.keys += found.0.keys;
                 weight.bytes += found.0.bytes;
                 next = found.1;
@@ -308,13 +308,26 @@ impl Splitter {
         Ok(weights)
     }
 
+    /// Measures keys as [`Splitter::weigh`] does, within the time that `job` has for that.
+    async fn weigh_for(
+        &self,
+        job: &SplitJob,
+        start: &Bytes,
+        end: Option<&Bytes>,
+        keys: u32,
+    ) -> Outcomes<(Weight, Option<Bytes>)> {
+        let sent = Instant::now();
+        let weighed = self.weigh(start, end, keys, job.measuring_deadline()).await;
+        weighed.map_err(|rejection| job.query_failure(rejection, sent))
+    }
+
     /// Measures up to `keys` keys from `start`. Returns their size, and the next key if more remain.
-    async fn weigh(
+    pub(super) async fn weigh(
         &self,
         start: &Bytes,
         end: Option<&Bytes>,
         keys: u32,
-        job: &SplitJob,
+        until: Instant,
     ) -> Outcomes<(Weight, Option<Bytes>)> {
         let first = Slice(start);
         let end = end.map(|end| Slice(end));
@@ -326,12 +339,8 @@ impl Splitter {
         .encode();
         // The size only guides a split, so it need not wait for the changes of open transactions.
         let query = ignoring_locks(&query);
-        let sent = Instant::now();
-        let until = job.measuring_deadline();
         let target = Target::Key(start.clone());
-        let answer = ask_until(&self.service, target, Kind::Read, query, until)
-            .await
-            .map_err(|rejection| job.query_failure(rejection, sent))?;
+        let answer = ask_until(&self.service, target, Kind::Read, query, until).await?;
         let number = |value: &Option<Bytes>| Some(u64::from_le_bytes(value.as_deref()?.try_into().ok()?));
         match Answer::decode(answer) {
             Some(Answer::Values(values)) if values.len() == 3 => {

@@ -6,11 +6,13 @@
 use crate::cluster::heartbeats::Heartbeats;
 use crate::cluster::{ANSWER_TIMEOUT, fitness, gossip, live_peers};
 use crate::meta_client::MetaClient;
+use flotilla_access::Guard;
 use flotilla_meta::{Failed, KnownRange, NodeRecord};
 use flotilla_placement::admin::manual_leaders;
 use flotilla_placement::cluster_state::{ClusterState, Health, Node};
 use flotilla_placement::compose::{add_usage, compose, mark_unresponsive};
 use flotilla_placement::succession::successors;
+use flotilla_placement::tenants::TenantRanges;
 use flotilla_placement::usage::{AverageUsage, Usage};
 use flotilla_range::time::wall_clock;
 use flotilla_router::load::usage::{self, UsageSource};
@@ -31,6 +33,7 @@ pub(crate) struct Gatherer {
     pub(crate) transport: Weak<Transport>,
     pub(crate) usage: UsageSource,
     pub(crate) fitness: Arc<fitness::Fitness>,
+    pub(crate) guard: Arc<Guard>,
     /// The time at which this process started. A node that has sent no heartbeat counts as silent since then.
     pub(crate) started: Instant,
     pub(crate) dead_after: Duration,
@@ -59,6 +62,9 @@ impl Gatherer {
         let mut cluster_state = compose(nodes, overview.meta.as_ref(), &map, placement);
         cluster_state.dead_after = self.dead_after.as_secs();
         cluster_state.split_bytes = self.split_bytes;
+        let policy = self.guard.policy();
+        let ranges = map.iter().map(|known| &known.range.0);
+        cluster_state.tenants = TenantRanges::of(ranges, |tenant| policy.has_removed(tenant));
         if !maintenance.is_empty() {
             cluster_state.meta_clock = client.clock().await?;
         }

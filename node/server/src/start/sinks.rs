@@ -168,6 +168,7 @@ pub(crate) fn resp_options(
         slow: overview.slow.clone(),
         top: overview.top.clone(),
         range_counts: overview.gatherer.usage.notes.range_counts.clone(),
+        running: overview.tenant_meter.gateway.clone(),
         readiness: overview.monitor.client_readiness.subscribe(),
         sentinel: SentinelOptions {
             addresses: client_addresses(options),

@@ -23,6 +23,7 @@ use crate::ranges::split::Splitter;
 use crate::ranges::split_auto::AutoSplit;
 use crate::ranges::split_journal::{JournalWriter, SplitJournal};
 use crate::ranges::step_aside::StepAside;
+use crate::ranges::tenants::TenantKeeper;
 use crate::ranges::{merge, meta_sync, upkeep};
 use crate::scheduler::Scheduler;
 use crate::scheduler::clients::report_clients;
@@ -119,9 +120,15 @@ impl Core {
             loads: self.loads.clone(),
             heartbeats: self.cluster_info.heartbeats.subscribe(),
         };
+        let tenant_keeper = TenantKeeper {
+            splitter: auto_split.splitter.clone(),
+            guard: overview.guard.clone(),
+            loads: self.loads.clone(),
+        };
         overview.runtime.spawn(async move {
             tokio::select! {
                 () = replicator.run() => {}
+                () = tenant_keeper.run() => {}
                 () = auto_split.run() => {}
                 () = auditor.run() => {}
                 () = scheduler.run() => {}
@@ -186,7 +193,7 @@ impl Core {
             clocks: self.clocks(options, &auto_split.metrics),
             gatherer: auto_split.gatherer.clone(),
             guard: self.users.guard.clone(),
-            access: self.synchronizer(options.node_id, runtime),
+            access: self.synchronizer(options.node_id, &auto_split.splitter, runtime),
             view: self.view.clone(),
             transport: Arc::downgrade(&self.transport),
             health: health.clone(),
@@ -197,6 +204,7 @@ impl Core {
             slow: self.slow.clone(),
             top: Arc::default(),
             meters: self.resp_counters.meters.clone(),
+            tenant_meter: crate::admin::tenants::TenantMeter::default(),
             timeline: Arc::new(Timeline::new(options.node_id)),
             options: options.clone(),
             history: parking_lot::Mutex::default(),
@@ -236,7 +244,7 @@ impl Core {
     }
 
     /// Creates the task that distributes the table of users, and lets it perform the guard's edits.
-    fn synchronizer(&self, node: NodeId, runtime: &Handle) -> Arc<Synchronizer> {
+    fn synchronizer(&self, node: NodeId, splitter: &Splitter, runtime: &Handle) -> Arc<Synchronizer> {
         let synchronizer = Arc::new(Synchronizer {
             node,
             local: self.users.clone(),
@@ -245,6 +253,7 @@ impl Core {
             view: self.view.clone(),
             node_list: self.cluster_info.node_list.subscribe(),
             first_admin: self.bootstrap.founding.as_ref().and_then(|it| it.admin.clone()),
+            splitter: splitter.clone(),
             editing: tokio::sync::Mutex::default(),
         });
         synchronizer.accept_edits(runtime);
@@ -290,6 +299,7 @@ impl Core {
                 .cluster_info
                 .usage_source(options.node_id, &self.loads, &self.audits, &self.view),
             fitness: self.cluster_info.fitness.clone(),
+            guard: self.users.guard.clone(),
             started: Instant::now(),
             dead_after: options.placement.dead_after,
             split_bytes: options.split.bytes,
@@ -333,6 +343,7 @@ impl Core {
             view: self.view.clone(),
             local: Process {
                 auto_split: overview.auto_split.clone(),
+                guard: overview.guard.clone(),
                 loads: self.loads.clone(),
                 rafts: self.host.rafts(),
                 transport: Arc::downgrade(&self.transport),

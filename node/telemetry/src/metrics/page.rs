@@ -1,5 +1,6 @@
 //! Generates docs/reference/metrics.md from the metrics that a node exports.
 
+use super::tenants::TenantSample;
 use super::{Identity, Metrics};
 use flotilla_meta::{BackupState, LastBackup};
 use std::collections::BTreeSet;
@@ -12,7 +13,8 @@ const HEAD: &str = "\
 
 Every node exports these metrics at `http://NODE:PORT/metrics` (option `listen.http`), in addition to the
 standard `process_*` metrics of Prometheus. No metric has a label per range, so a node with 10,000 ranges
-exports as many series as a node with ten. Counters start at 0 when the process starts. Histograms have the
+exports as many series as a node with ten. The 1,000 oldest tenants have a label each, and the others share
+the label `(other)`. Counters start at 0 when the process starts. Histograms have the
 usual `_bucket`, `_sum` and `_count` series.
 
 [Monitoring](../operating/monitoring.md) explains which metrics to watch, and the
@@ -46,6 +48,12 @@ fn markdown() -> String {
         faults: [].into(),
         verified_ms: None,
     }]);
+    let tenant = TenantSample {
+        name: "t".to_owned(),
+        limit: Some((1, "store")),
+        ..TenantSample::default()
+    };
+    metrics.tenants.export(|| vec![tenant]);
     metrics.own.option("workers", "2");
     metrics.raft.workers.export(0, 1, 1);
     metrics.health("live", "workers", true);

@@ -71,7 +71,11 @@ fn good_times(judge: &Judge<'_>, cluster: &Cluster) {
     judge.load.send_to(3);
     judge.scene("load");
     backups(judge, cluster);
+    // The default tenant has the load, and its limit adds no range to the later scenes.
+    order(cluster, &["tenant", "set", "default", "--max-bytes=1MiB"]);
+    judge.scene("the default tenant has a limit");
     metrics_exist(judge, cluster);
+    order(cluster, &["tenant", "set", "default", "--no-limit"]);
     // Use only node 1, because the others are about to fail, and their clients' results would depend on
     // timing.
     judge.load.send_to(1);

@@ -2,6 +2,7 @@
 
 use super::document::{Document, merged};
 use super::source::{GLANCE, Source};
+use super::tenants;
 use crate::admin::feeds::FeedSummary;
 use crate::admin::inquiry::{Question, Responses, responded};
 use crate::admin::stats::Stats;
@@ -36,17 +37,20 @@ pub struct ClusterStatus {
     pub outlook: Option<String>,
     /// The names of the restores that have not finished.
     pub restores: BTreeSet<String>,
+    /// The warnings about the limits of tenants.
+    pub tenant_warnings: Vec<String>,
     /// The time at which the facts were read, in milliseconds since 1970.
     pub now: u64,
 }
 
 /// Reads the facts. The verdict is of use even if most other requests fail.
 pub(super) async fn read(source: &Source) -> Result<ClusterStatus, Failure> {
-    let (verdict, clocks, stats, backups) = tokio::join!(
+    let (verdict, clocks, stats, backups, survey) = tokio::join!(
         source.verdict(true),
         source.clocks(),
         source.inquire(&Question::Stats),
-        timeout(GLANCE, source.backups())
+        timeout(GLANCE, source.backups()),
+        tenants::survey_of_limits(source)
     );
     let mut status = ClusterStatus {
         verdict: verdict?,
@@ -57,6 +61,9 @@ pub(super) async fn read(source: &Source) -> Result<ClusterStatus, Failure> {
         now: wall_clock(),
         ..ClusterStatus::default()
     };
+    if let Some(survey) = &survey {
+        status.tenant_warnings = tenants::warnings(survey, &status.stats);
+    }
     // The cluster state is expensive, and comes from the meta group, which the request for backups has tested.
     if status.verdict.counts().short > 0
         && status.backups.is_some()
@@ -95,6 +102,7 @@ impl ClusterStatus {
             self.backups.as_deref().unwrap_or_default(),
             self.now,
         ));
+        warnings.extend_from_slice(&self.tenant_warnings);
         let exposures =
             exposures::of_cluster(responded(stats).map(|(node, stats)| (node, &stats.exposures[..])));
         let (live, nodes) = verdict.live_nodes();

@@ -9,6 +9,7 @@ import { DAY, HIDDEN_KEYS, clamp, clock, duration, fineLatency, latency, percent
 import { updateHealth } from './health.js'
 import { showCurves, showHotKeys, showSlowRequests } from './requests.js'
 import './space.js'
+import './tenants.js'
 import { showTimeline } from './timeline.js'
 
 const ROW = 28 // px of a range's row, as in style.css
@@ -168,9 +169,15 @@ const amount = (name, field, words) => ({
   name, kind: 'number', sign: -1, sort: (range) => range[field] ?? -1,
   cell: ({ [field]: value }) => [value === null ? null : words(value), value >= 0.05 ? '' : 'dim'],
 })
+// The name of a tenant says more than the prefix of its stored keys, so it comes first.
+function startOf({ start, tenant }) {
+  if (tenant) return [[[tenant, ''], [start, 'dim']]]
+  return start ? [start, showsKeys ? '' : 'dim'] : ['(start)', 'dim']
+}
+
 const RANGES = [
   { name: 'Range', kind: 'number', sort: (range) => range.id, cell: (range) => [range.id] },
-  { name: 'From', kind: 'key', sort: (range) => range.at, hint: keysOf, cell: ({ start }) => (start ? [start, showsKeys ? '' : 'dim'] : ['(start)', 'dim']) },
+  { name: 'From', kind: 'key', sort: (range) => range.at, hint: keysOf, cell: startOf },
   { name: 'Up to', kind: 'key', hint: keysOf, cell: ({ end }) => (end === null ? ['(end)', 'dim'] : [end, showsKeys ? '' : 'dim']) },
   { name: 'Leader', kind: 'number', sort: (range) => range.leader ?? -1, cell: (range) => [range.leader] },
   { name: 'On nodes', hint: (range) => range.homes.map((id) => `node ${id}: ${replicaState(range, id).replace('_', ' ')}`).join('\n'),

@@ -20,19 +20,21 @@ const SIZES = [
   { name: 'Share', kind: 'number', cell: (part) => [percent(part.share)] },
   BAR,
 ]
-const DATABASES = [{ name: 'Database', cell: ({ database }) => [database] }, ...SIZES]
+const databaseOf = ({ database, tenant }) => (tenant ? `${database} of ${tenant}` : database)
+const ofTenant = (tenant) => (tenant ? `tenant ${tenant}` : '')
+const DATABASES = [{ name: 'Database', cell: (part) => [databaseOf(part)] }, ...SIZES]
 const PREFIXES = [
   {
     name: 'Prefix',
     kind: 'key',
     hint: ({ prefix }) => prefix ?? '',
     action: ({ prefix }) => (prefix ? () => follow([...trail, prefix]) : null),
-    cell: ({ prefix }) => (prefix ? [prefix] : ['(other keys)', 'dim']),
+    cell: ({ prefix, tenant }) => (prefix ? [prefix, '', ofTenant(tenant)] : ['(other keys)', 'dim']),
   },
   ...SIZES,
 ]
 const largestColumns = (estimated) => [
-  { name: estimated ? 'Large keys (larger ones may exist)' : 'Largest keys', kind: 'key', hint: ({ key }) => key, cell: ({ key }) => [key] },
+  { name: estimated ? 'Large keys (larger ones may exist)' : 'Largest keys', kind: 'key', hint: ({ key }) => key, cell: ({ key, tenant }) => [key, '', ofTenant(tenant)] },
   { name: 'Type', cell: ({ type }) => [type] },
   { name: 'Elements', kind: 'number', cell: ({ elements }) => [elements === null ? null : whole(elements)] },
   { name: 'Size', kind: 'number', cell: ({ bytes }) => [size(bytes)] },
@@ -86,7 +88,7 @@ function showSpace(space) {
   const { estimated } = space
   const marked = (part) => ({ ...part, estimated })
   const rest = space.otherKeys.keys && !space.keysHidden ? [space.otherKeys] : []
-  showTable('databases', DATABASES, space.databases.map(marked), ({ database }) => database)
+  showTable('databases', DATABASES, [...space.databases, ...space.tenantDatabases].map(marked), place)
   showTable('prefixes', PREFIXES, [...space.prefixes, ...rest].map(marked), ({ prefix }) => prefix)
   head('largest', largestColumns(estimated))
   showTable('largest', largestColumns(estimated), space.largestKeys, place)

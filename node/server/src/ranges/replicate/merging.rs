@@ -10,6 +10,7 @@ use crate::ranges::merge::{MergeFailure, PART_BYTES};
 use flotilla_meta::limits::MERGED_BYTES_MAX;
 use flotilla_meta::record::MANUAL_REASON;
 use flotilla_meta::{Ending, Operation, OperationKind, Placement, Planned};
+use flotilla_placement::tenants::BORDER_REASON;
 use multiraft::GroupId;
 use std::time::Duration;
 
@@ -58,8 +59,13 @@ impl<L: LocalNode> Replicator<L> {
         let kind = operation.map(|operation| operation.planned.kind);
         let done = match (operation, kind, frozen) {
             (Some(operation), Some(OperationKind::MergeRange { into }), None) => {
-                let generation = self.view.of(group)?.generation;
+                let range = self.view.of(group)?;
+                let generation = range.generation;
                 let merged = match self.local.bytes(group) {
+                    // The meta group cannot read the table of users, so it accepts such a merge from any command line.
+                    _ if self.local.keeps_border(&range.start) => {
+                        Err(MergeFailure::Failed(BORDER_REASON.to_owned()))
+                    }
                     // The range's size is still being counted, as after a split, so retry later.
                     None => return Some(false),
                     Some(bytes) if bytes > MERGED_BYTES_MAX => {

@@ -181,13 +181,13 @@ impl Search<'_> {
 
     async fn has_keys(&self, start: &Bytes, end: Option<&Bytes>) -> Outcomes<bool> {
         Ok(end.is_none_or(|end| start < end)
-            && self.splitter.weigh(start, end, 1, self.job).await?.0.keys > 0)
+            && self.splitter.weigh_for(self.job, start, end, 1).await?.0.keys > 0)
     }
 
     async fn weigh(&self, start: &Bytes, keys: u64) -> Outcomes<(Weight, Option<Bytes>)> {
         let keys = u32::try_from(keys).unwrap_or(u32::MAX).clamp(1, WEIGHED_KEYS);
         self.splitter
-            .weigh(start, self.range.end.as_ref(), keys, self.job)
+            .weigh_for(self.job, start, self.range.end.as_ref(), keys)
             .await
     }
 
