@@ -46,6 +46,8 @@ const OVERDRAFT_DIVISOR: u64 = 10;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The time between the request for an urgent measurement and its start, unless writers wait for it.
 const URGENT_PAUSE: Duration = Duration::from_millis(2);
+/// The timeout of one request. The writers of a cache may wait for so long if a range is unavailable.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of ranges that are measured at once.
 const MEASURED_AT_ONCE: usize = 32;
 /// The time for which failed requests are retried while writers wait, and the pause between two attempts. A split or a
@@ -395,7 +397,7 @@ async fn weigh(service: Arc<dyn Service>, mut range: RangeRoute) -> Option<Size>
 
 /// Returns the answer to `request`, or `None` if it was refused or its outcome is unknown.
 async fn send(service: &Arc<dyn Service>, request: Request) -> Option<Answer> {
-    match ask(service, request).await {
+    match ask(service, request.with_timeout(REQUEST_TIMEOUT)).await {
         Outcome::Answered(answer) => Answer::decode(answer),
         Outcome::Refused(_) | Outcome::Unknown => None,
     }
