@@ -162,6 +162,7 @@ GROUPS = [
             "redis_differential::redis_benchmark",
             "redis_tools::",
             "security_log::failed_logins",
+            "tenant_backups::a_running_redis",
             "tls_ports::a_certificate_logs_in",
             "tls_ports::changed_files",
             "tls_ports::client_certificates",

@@ -15,14 +15,17 @@
 //! The backlog of a chain *stops* just before each flush, whose positions are a cut (`node/kv/src/txn/flush.rs`). It
 //! passes the flush once a backup has stored that cut. The keys of a large flush are then lost, because the feed has no
 //! deletions for them. If some keys have no point for a flush, the backlog passes it with a warning.
+//!
+//! A flush stops only the keys of its own tenant. No transaction spans two tenants, so the backup can hold the
+//! others at a later cut.
 
 mod state;
 #[cfg(test)]
 mod tests;
 
-use crate::cut::{Scope, divide, wrong_response};
+use crate::cut::{Scope, divide, key_spans, wrong_response};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::format_time;
+use crate::format::{BackupTenant, format_time};
 use crate::job::Job;
 use crate::merge::ChangeSet;
 use crate::span_set::SpanSet;
@@ -212,18 +215,29 @@ impl Pause<'_> {
     }
 
     /// Fetches the changes up to the first flush before `cut` whose earlier state is known, and returns the points of
-    /// that flush. Returns `None` if there is no such flush.
-    pub(crate) async fn next_flush(&self, cut: &Cut) -> Result<Option<Vec<FlushPoint>>, ExtendError> {
+    /// that flush. Each of `tenants` may have a flush of its own. Returns `None` if there is no such flush.
+    pub(crate) async fn next_flush(
+        &self,
+        cut: &Cut,
+        tenants: &[BackupTenant],
+    ) -> Result<Option<Vec<FlushPoint>>, ExtendError> {
         loop {
             let (stops, lost) = self.catch_up_to_flush(cut).await?;
             // Lost keys can only be copied from the present, when the flush has already deleted them.
             if stops.is_empty() || !lost.is_empty() {
                 return Ok(None);
             }
-            let points = earliest_flush(stops);
+            let scope = &self.reader.job.scope;
+            let mut points = earliest_flush(stops.clone());
             // A key without a point would keep a later position, so the backup would mix two moments.
-            if covers(&points, cut, &self.reader.job.scope) {
+            if covers(&points, cut, scope) {
                 return Ok(Some(points));
+            }
+            if !tenants.is_empty() {
+                match partial_flush(&stops, cut, scope, tenants) {
+                    Some(partial) => points = partial,
+                    None => return Ok(Some(stops)),
+                }
             }
             self.skip(&points, "some ranges no longer have its position")
                 .await;
@@ -406,10 +420,46 @@ fn earliest_flush(mut stops: Vec<FlushPoint>) -> Vec<FlushPoint> {
 }
 
 /// Returns `true` if each key of `scope` that lies in `cut` has one of the `points`.
-fn covers(points: &[FlushPoint], cut: &Cut, scope: &Scope) -> bool {
+pub(crate) fn covers(points: &[FlushPoint], cut: &Cut, scope: &Scope) -> bool {
     let stopped: SpanSet = points.iter().map(|point| point.span.clone()).collect();
     let lanes = lanes(cut, scope);
     lanes.iter().all(|lane| stopped.outside(&lane.span).is_empty())
+}
+
+/// Returns the points of a flush among `stops` that has stopped only some keys of a tenant. Returns `None` if each of
+/// `tenants` has stopped at one flush with all its keys, or has not stopped at all.
+fn partial_flush(
+    stops: &[FlushPoint],
+    cut: &Cut,
+    scope: &Scope,
+    tenants: &[BackupTenant],
+) -> Option<Vec<FlushPoint>> {
+    let wanted: SpanSet = lanes(cut, scope).into_iter().map(|lane| lane.span).collect();
+    tenants.iter().find_map(|tenant| {
+        let spans = key_spans(tenant.id.spans());
+        let keys: Vec<KeySpan> = spans.iter().flat_map(|span| wanted.inside(span)).collect();
+        let has_keys = |point: &&FlushPoint| keys.iter().any(|span| span.overlap(&point.span).is_some());
+        let id = stops
+            .iter()
+            .filter(has_keys)
+            .min_by_key(|point| point.time_ms)?
+            .id;
+        let points: Vec<FlushPoint> = stops.iter().filter(|point| point.id == id).cloned().collect();
+        let stopped: SpanSet = points.iter().map(|point| point.span.clone()).collect();
+        (!stopped.covers(&keys)).then_some(points)
+    })
+}
+
+/// Returns `cut` with the keys of `points` just before their flushes. All times stay, because the other keys may have
+/// changed long after those flushes.
+pub(crate) fn cut_holding_back(cut: &Cut, points: &[FlushPoint]) -> Cut {
+    let mut held = cut_before(cut, points);
+    held.time_ms = cut.time_ms;
+    for range in &mut held.ranges {
+        let original = cut.range_of(&range.position.span.start);
+        range.time_ms = original.map_or(cut.time_ms, |original| original.time_ms);
+    }
+    held
 }
 
 /// Returns the cut that lies just before the `points` of one flush, all of which precede `cut`. Only keys outside the

@@ -42,6 +42,7 @@ pub fn create<'a>(
     let feed_name = feed::name("backup-create", location);
     Box::pin(async move {
         let cluster = job.stop.guard(job.check()).await?;
+        let job = &job.stop.guard(job.without_caches()).await?;
         if !share.is_first() {
             return share::contribute(job, &cluster, share, share_wait).await;
         }

@@ -12,6 +12,7 @@ pub use cluster::Cluster;
 pub use cluster::wrong_response;
 pub use pages::Pages;
 pub use scope::Scope;
+pub(crate) use scope::{key_spans, record_name};
 
 use crate::format::LeftOut;
 use crate::task::Task;

@@ -30,7 +30,11 @@ pub fn from_cut<'a>(
     progress: &'a Progress,
 ) -> LocalBoxFuture<'a, Result<()>> {
     Box::pin(async move {
-        progress.set_total(cut.bytes().filter(|_| *scope == Scope::All).unwrap_or(0));
+        progress.set_total(
+            cut.bytes()
+                .filter(|_| !matches!(scope, Scope::Prefix { .. }))
+                .unwrap_or(0),
+        );
         let mut pages = cut.pages(&scope.spans());
         let mut grouper = Grouper::default();
         let mut writer = RecordWriter::new(form, sink, progress);

@@ -1,8 +1,10 @@
 //! Adds and removes the feeds that backups read.
 
+use crate::cut;
 use crate::error::{Error, Result};
 use crate::format::{Scope, sha256};
 use crate::job::Job;
+use crate::span_set::SpanSet;
 use flotilla_client::internal::protocol::Reason;
 use flotilla_client::internal::protocol::spans::{Feed, KeySpan, SpanRequest};
 use flotilla_client::{Client, Error as ClientError, SpanError};
@@ -33,10 +35,28 @@ pub(crate) fn settings(job: &Job, name: String, keep: Duration, bytes_max: u64) 
     }
 }
 
-/// Adds `feed` to the keys of `job`, or updates its settings. Fails at once if the cluster is out of disk space.
+/// Adds `feed` to the keys of `job`, or updates its settings, and removes it from the keys that stay out of backups.
+/// Fails at once if the cluster is out of disk space.
 pub(crate) async fn add(job: &Job, feed: &Feed) -> Result<()> {
-    let added = send(job, &|span| SpanRequest::AddFeed(span, feed.clone())).await;
-    added.map_err(|error| error.context(format!("cannot add the feed {}", feed.name)))
+    let all = Scope::from(&job.scope).spans();
+    let wanted: SpanSet = match &job.scope {
+        cut::Scope::BackedUp(spans) => spans.iter().cloned().collect(),
+        _ => all.iter().cloned().collect(),
+    };
+    let change = async {
+        send(job, wanted.spans(), &|span| {
+            SpanRequest::AddFeed(span, feed.clone())
+        })
+        .await?;
+        let unwanted = wanted.complement(&all);
+        send(job, unwanted.spans(), &|span| {
+            SpanRequest::RemoveFeed(span, feed.name.clone())
+        })
+        .await
+    };
+    change
+        .await
+        .map_err(|error| error.context(format!("cannot add the feed {}", feed.name)))
 }
 
 /// Removes the feed with this name from the keys of `job`. Nothing is written if no range has that feed.
@@ -46,15 +66,19 @@ pub(crate) async fn remove(job: &Job, name: &str) -> Result<()> {
     let segments = job.cluster.retry(None, describe).await?;
     let mut feeds = segments.iter().flat_map(|segment| &segment.feeds);
     if feeds.any(|feed| feed.name == name) {
-        send(job, &|span| SpanRequest::RemoveFeed(span, name.to_owned())).await
+        let spans = Scope::from(&job.scope).spans();
+        send(job, &spans, &|span| {
+            SpanRequest::RemoveFeed(span, name.to_owned())
+        })
+        .await
     } else {
         Ok(())
     }
 }
 
-/// Sends a request to all ranges of the keys of `job`.
-async fn send(job: &Job, request: &(dyn Fn(KeySpan) -> SpanRequest + Sync)) -> Result<()> {
-    for span in &Scope::from(&job.scope).spans() {
+/// Sends a request to all ranges of `spans`.
+async fn send(job: &Job, spans: &[KeySpan], request: &(dyn Fn(KeySpan) -> SpanRequest + Sync)) -> Result<()> {
+    for span in spans {
         let call = |client: Client| async move {
             match client.span_call_all(span, request).await {
                 // A full disk rarely ends within the time of the retries, so this error bypasses them.

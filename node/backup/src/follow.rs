@@ -81,9 +81,10 @@ pub fn follow<'a>(
     Box::pin(async move {
         let run = async {
             let cluster = job.stop.guard(job.check()).await?;
+            let current = job.stop.guard(job.without_caches()).await?;
             let lock = job.lock(Kind::Follow, &cluster).await?;
             let mut follower = Follower {
-                job,
+                job: current,
                 options,
                 events,
                 cluster,
@@ -109,7 +110,8 @@ pub fn follow<'a>(
 
 /// The state of [`follow`].
 struct Follower<'a> {
-    job: &'a Job,
+    /// The job, whose scope follows the changes of the tenants.
+    job: Job,
     options: &'a FollowOptions,
     events: UnboundedSender<FollowEvent>,
     /// The ID of the cluster.
@@ -126,8 +128,8 @@ struct Follower<'a> {
 impl Follower<'_> {
     /// Runs until the job is stopped, or fails at the start.
     async fn run(&mut self) -> Result<()> {
-        let stop = &self.job.stop;
-        stop.guard(self.add_feed()).await?;
+        let stop = self.job.stop.clone();
+        stop.guard(self.add_feed(&self.job)).await?;
         if self.options.is_new_chain {
             self.start_chain("a new chain was requested".to_owned());
         } else {
@@ -165,6 +167,7 @@ impl Follower<'_> {
         {
             self.report(FollowEvent::Failed(error));
         }
+        self.job.stop.clone().guard(self.follow_tenants()).await?;
         if let Some(chain) = &mut self.chain
             && !self
                 .job
@@ -187,7 +190,7 @@ impl Follower<'_> {
                     Error::new(ErrorKind::Failed, message).with_hint("the earlier messages give the causes")
                 );
             }
-            self.job.stop.guard(self.add_feed()).await?;
+            self.job.stop.guard(self.add_feed(&self.job)).await?;
             self.spawn_full();
         }
         self.finish_full().await
@@ -199,7 +202,7 @@ impl Follower<'_> {
             return Ok(());
         };
         let extend = async {
-            let tail = Tail::after(self.job, chain.newest(), self.tail.take()).await?;
+            let tail = Tail::after(&self.job, chain.newest(), self.tail.take()).await?;
             self.tail.insert(tail).extend(chain.newest()).await
         };
         match extend.await {
@@ -207,7 +210,9 @@ impl Follower<'_> {
                 chain.push(manifest.clone());
                 let length = chain.incrementals();
                 // A large flush may end the chain, which is then no reason to delay the next one.
-                let precedes_flush = manifest.contents.before_flush_from_ms.is_some();
+                let mut tenants = manifest.contents.tenants.iter();
+                let precedes_flush = manifest.contents.before_flush_from_ms.is_some()
+                    || tenants.any(|tenant| tenant.before_flush_at_ms.is_some());
                 self.report(FollowEvent::Completed(manifest.into()));
                 if precedes_flush || length == LASTING_CHAIN.min(self.options.full_after) {
                     self.backoff = Backoff::default();
@@ -285,14 +290,27 @@ impl Follower<'_> {
         self.job.stop.check()
     }
 
+    /// Adapts the scope and the feed if a tenant was removed, has become a cache, or is no longer one.
+    ///
+    /// The chain continues. Keys that join the scope have no position in it, so the next backup copies them.
+    async fn follow_tenants(&mut self) -> Result<()> {
+        // A full backup that is in progress needs the feed on all keys with which it has begun.
+        if self.full.is_some() {
+            return Ok(());
+        }
+        let job = self.job.without_caches().await?;
+        if job.scope != self.job.scope {
+            self.add_feed(&job).await?;
+            self.job = job;
+        }
+        Ok(())
+    }
+
     /// Adds the feed, or updates its settings.
-    async fn add_feed(&self) -> Result<()> {
+    async fn add_feed(&self, job: &Job) -> Result<()> {
         let FollowOptions { keep, bytes_max, .. } = *self.options;
-        feed::add(
-            self.job,
-            &feed::settings(self.job, self.options.feed.clone(), keep, bytes_max),
-        )
-        .await
+        let settings = feed::settings(job, self.options.feed.clone(), keep, bytes_max);
+        feed::add(job, &settings).await
     }
 
     fn report(&self, event: FollowEvent) {

@@ -16,7 +16,7 @@ use crate::backlog::{Backlog, ExtendError, cursor_of, gaps};
 use crate::cut::PinnedCut;
 use crate::error::{Error, ErrorKind, Result};
 use crate::feed;
-use crate::format::{BackupId, Contents, LeftOut, Manifest};
+use crate::format::{BackupId, BackupTenant, Contents, LeftOut, Manifest};
 use crate::job::Job;
 use crate::merge::CutChanges;
 use crate::share::{Share, copy_share, index_of};
@@ -38,6 +38,7 @@ struct StagedCut {
     left_out: Vec<LeftOut>,
     changes: CutChanges,
     users: Option<String>,
+    tenants: Vec<BackupTenant>,
 }
 
 /// Takes and pins a cut of the keys of `job`.
@@ -110,6 +111,7 @@ pub(crate) async fn resume(
             left_out,
             changes,
             users,
+            tenants,
         } = stage_all(job, &backlog, &mut staging, temporary).await?;
         let id = BackupId::full(cut.time_ms);
         let write = async {
@@ -117,7 +119,11 @@ pub(crate) async fn resume(
             job.repository.write_index(&id, "1", index, &job.encryption).await
         };
         let contents = job.stop.guard(write).await;
-        let contents = contents.map(|contents| Contents { left_out, ..contents });
+        let contents = contents.map(|contents| Contents {
+            left_out,
+            tenants,
+            ..contents
+        });
         let cursor = temporary.map_or_else(|| cursor_of(&cut, &job.scope), |_| Cursor::default());
         complete(job, cluster, &id, contents, &cursor).await
     };
@@ -180,6 +186,7 @@ async fn stage_cut(job: &Job, backlog: &Backlog, staging: &mut Staging) -> Resul
     let pinned = job.stop.guard(take).await?;
     let stage = async {
         let cut = pinned.cut().clone();
+        let tenants = job.read_tenants().await?;
         pause.catch_up(&cut).await.map_err(|error| match error {
             ExtendError::Broken(why) => {
                 Error::new(ErrorKind::Failed, why).context("cannot continue the backup")
@@ -199,6 +206,7 @@ async fn stage_cut(job: &Job, backlog: &Backlog, staging: &mut Staging) -> Resul
             left_out: pinned.left_out().to_vec(),
             cut,
             users,
+            tenants,
         })
     };
     let outcome = job.stop.guard(stage).await;

@@ -2,10 +2,11 @@
 
 use crate::cut::{Cluster, Scope, fences};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::{self, BackupId, Contents, Manifest};
+use crate::format::{self, BackupId, BackupTenant, Contents, Manifest};
 use crate::lock::{self, Lock};
+use crate::span_set::SpanSet;
 use crate::stop::Stop;
-use crate::{Encryption, Progress, RateLimit, Repository};
+use crate::{Encryption, Progress, RateLimit, Repository, Roster};
 use flotilla_client::internal::protocol::spans::Position;
 use flotilla_client::{Client, Witness};
 use futures_util::future::BoxFuture;
@@ -21,6 +22,9 @@ const DELETIONS_AT_ONCE: usize = 16;
 /// the requests about users.
 pub type UserSource = fn(Client) -> BoxFuture<'static, Result<String>>;
 
+/// A function that returns the cluster's tenants, which the caller provides for the same reason.
+pub type TenantSource = fn(Client) -> BoxFuture<'static, Result<Roster>>;
+
 /// The source, the destination and the settings of backups. It is cheap to clone.
 #[derive(Clone)]
 pub struct Job {
@@ -34,6 +38,8 @@ pub struct Job {
     pub encryption: Encryption,
     /// The source of the users, if each backup is to hold them. Set it only together with `encryption`.
     pub users: Option<UserSource>,
+    /// The source of the tenants.
+    pub tenants: TenantSource,
     /// The limit for the keys and values that this process copies, before compression.
     pub rate: RateLimit,
     /// The counters for the keys and values of a full backup that this process has copied.
@@ -99,6 +105,30 @@ impl Job {
             cluster: self.cluster.with_witness(witness),
             ..self.clone()
         }
+    }
+
+    /// Returns this job for the keys that the cluster's current tenants want backed up.
+    pub(crate) async fn without_caches(&self) -> Result<Job> {
+        let mut job = self.clone();
+        if !matches!(self.scope, Scope::Prefix { .. }) {
+            job.scope = (self.tenants)(self.cluster.client()).await?.scope();
+        }
+        Ok(job)
+    }
+
+    /// Returns the tenants for a manifest. Call it after the cut, so that the list has every tenant with keys in the cut,
+    /// and none whose keys were being deleted.
+    pub(crate) async fn read_tenants(&self) -> Result<Vec<BackupTenant>> {
+        if matches!(self.scope, Scope::Prefix { .. }) {
+            return Ok(Vec::new());
+        }
+        let mut tenants = (self.tenants)(self.cluster.client()).await?.tenants;
+        let covered = SpanSet::from_iter(self.scope.spans());
+        for tenant in &mut tenants {
+            // The tenant may have stopped being a cache since the scope was chosen.
+            tenant.is_cache |= !covered.covers(&Scope::visible_spans(tenant.id));
+        }
+        Ok(tenants)
     }
 
     /// Returns the users for an index, or `None` if the backup holds no users.

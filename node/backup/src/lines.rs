@@ -26,7 +26,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use flotilla_client::internal::protocol::collections::Piece;
-use flotilla_client::internal::protocol::spans::{Record, split_stored_key, stored_key};
+use flotilla_client::internal::protocol::spans::Record;
+use flotilla_kv::database::{self, TenantId};
 use flotilla_kv::limits::WHOLE_BYTES_MAX;
 use std::io::Write;
 
@@ -56,6 +57,21 @@ impl Entry {
         pieces::size(&self.key, &self.value, self.collection.as_ref())
     }
 
+    /// Returns the record that stores the entry as a key of `tenant`.
+    pub fn into_record(self, tenant: TenantId) -> Record {
+        Record {
+            key: database::key(tenant.database(self.database), &self.key)
+                .into_owned()
+                .into(),
+            value: self.value,
+            version: 0,
+            deadline: self
+                .deadline
+                .map(|deadline| deadline.min(i64::MAX.cast_unsigned())),
+            collection: self.collection,
+        }
+    }
+
     /// Appends the line of a string to `out`, including the line feed. `plain.rs` writes collections.
     pub(crate) fn write_line(&self, out: &mut Vec<u8>) {
         assert!(self.collection.is_none(), "the entry must hold a string");
@@ -69,29 +85,16 @@ impl Entry {
     }
 }
 
+/// Converts a record of any tenant. The entry does not name the tenant.
 impl From<Record> for Entry {
     fn from(record: Record) -> Entry {
-        let (database, key) = split_stored_key(&record.key);
+        let (database, key) = database::split(&record.key);
         Entry {
-            database,
+            database: database.number(),
             key: record.key.slice_ref(key),
             value: record.value,
             deadline: record.deadline,
             collection: record.collection,
-        }
-    }
-}
-
-impl From<Entry> for Record {
-    fn from(entry: Entry) -> Record {
-        Record {
-            key: stored_key(entry.database, &entry.key),
-            value: entry.value,
-            version: 0,
-            deadline: entry
-                .deadline
-                .map(|deadline| deadline.min(i64::MAX.cast_unsigned())),
-            collection: entry.collection,
         }
     }
 }

@@ -15,6 +15,7 @@ mod mapping;
 mod runs;
 mod selection;
 mod sources;
+mod tenant_map;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ pub(crate) use change_set::{ChangeSet, CutChanges};
 pub use doubts::Doubt;
 pub use mapping::Mapping;
 pub use selection::{Choice, Selection};
+pub use tenant_map::TenantMap;
 
 use crate::disk_size::disk_bytes_max;
 use crate::format::{BackupId, Manifest, Part};
@@ -95,7 +97,10 @@ impl Chain {
                 .map(|part| disk_bytes_max(part, selection.mapping.needs(part).key_bytes))
                 .fold(0, u64::saturating_add),
             has_collections: parts().any(|part| part.counts.collections > 0),
-            is_whole: selection.mapping == scope_of(&manifests[0]).into(),
+            is_whole: match &selection.mapping {
+                Mapping::Tenants(map) => map.has_several(),
+                mapping => *mapping == scope_of(&manifests[0]).into(),
+            },
             selection,
         })
     }
@@ -157,12 +162,16 @@ fn divide(mapping: &Mapping, parts: &[Part]) -> Vec<Section> {
         .flat_map(|part| spans_of(mapping, part).into_iter().map(move |span| (span, part)));
     let extents: Vec<(KeySpan, &Part)> = extents.collect();
     let mut sections = Vec::new();
-    for span in mapping.target().spans() {
+    for span in mapping.ordered_spans() {
         let mut current = Section {
             span: span.clone(),
             parts: Vec::new(),
         };
         for (extent, part) in extents.iter().filter(|(extent, _)| span.contains(&extent.start)) {
+            // A part has an extent for each of its tenants.
+            if current.parts.last() == Some(*part) {
+                continue;
+            }
             if !current.parts.is_empty() && !part.is_continuation() {
                 let mut before = current.clone();
                 before.span.end = Some(extent.start.clone());

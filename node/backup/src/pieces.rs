@@ -176,7 +176,7 @@ pub fn request(
 /// Fails if the client is not an admin, or if the cluster does not respond.
 pub async fn check_support(cluster: &Cluster) -> Result<(), SpanError> {
     let empty = |span| request(span, None, &[], PieceTotals::default());
-    cluster.write_span(None, span_of(&Bytes::new(), b""), empty).await
+    cluster.write_span(None, cluster.probed_span(), empty).await
 }
 
 #[cfg(test)]

@@ -14,10 +14,10 @@ mod target_keys;
 pub use abort::{Abort, AbortEffect};
 pub use load::Tally;
 
-use crate::cut::Cluster;
 use crate::cut::fences::FencePart;
 use crate::cut::fences::unfinished_import;
-use crate::format::{BackupId, Criterion, Purpose, RestoreIdentity};
+use crate::cut::{Cluster, Scope};
+use crate::format::{BackupId, Criterion, Purpose, RestoreIdentity, RestoreTarget};
 use crate::merge::{Chain, Choice, Mapping, Section, Selection, doubts};
 use crate::share::Share;
 use crate::target::{ClusterClock, Limits, Routes};
@@ -25,6 +25,7 @@ use crate::{Error, ErrorKind, Progress, RateLimit, Result, pieces};
 use fence::{Fence, Fences, Phase};
 use flotilla_client::SpanError;
 use flotilla_client::internal::protocol::spans::{KeySpan, SpanRefusal};
+use flotilla_kv::database;
 use futures_util::future::LocalBoxFuture;
 use load::Deadlines;
 use room::Room;
@@ -54,6 +55,10 @@ pub struct Settings {
     pub free_bytes: Vec<u64>,
     /// Whether the users are restored too, so that a backup without keys is of use.
     pub has_users: bool,
+    /// The name of the tenant in the target, if the operator has chosen one.
+    pub tenant: Option<String>,
+    /// The name of the tenant in the backup, if it is another one.
+    pub source_tenant: Option<String>,
 }
 
 /// A restore that has inspected its target, and has changed nothing yet.
@@ -84,6 +89,45 @@ pub struct Outcome {
     pub is_complete: bool,
 }
 
+fn criterion_of(choice: &Choice) -> Criterion {
+    match choice {
+        Choice::At(time_ms) => Criterion::Time(*time_ms),
+        Choice::Id(_) => Criterion::Id,
+        Choice::Newest => Criterion::Newest,
+    }
+}
+
+/// Returns the backup that an interrupted restore with the same `choice`, `mapping` and `tenant` has begun to load.
+///
+/// A newer backup may fit the choice by now and have other tenants, so call this before the tenants are mapped.
+///
+/// # Errors
+///
+/// Fails if a range does not respond.
+pub fn begun_backup<'a>(
+    cluster: &'a Cluster,
+    choice: &'a Choice,
+    mapping: &'a Mapping,
+    tenant: Option<&'a str>,
+) -> LocalBoxFuture<'a, Result<Option<BackupId>>> {
+    Box::pin(async move {
+        let target = name::target_of(mapping, tenant);
+        let criterion = criterion_of(choice);
+        for span in Scope::of_tenant(cluster.tenant()).spans() {
+            for part in cluster.fences(&span).await? {
+                if let Some(begun) = part.purpose.restore()
+                    && begun.target == target
+                    && begun.chosen_by == criterion
+                    && criterion != Criterion::Id
+                {
+                    return Ok(Some(begun.backup.clone()));
+                }
+            }
+        }
+        Ok(None)
+    })
+}
+
 impl Restore {
     /// Inspects the target. If the same restore was interrupted there, its backup replaces the selected one.
     ///
@@ -97,15 +141,12 @@ impl Restore {
         let mapping = &selection.mapping;
         let identity = RestoreIdentity {
             backup: selection.backup.clone(),
-            target: name::target_of(mapping),
+            target: name::target_of(mapping, settings.tenant.as_deref()),
+            source_tenant: settings.source_tenant.clone(),
             source_prefix: name::source_prefix_of(mapping),
             replaces: settings.replaces,
             shifts_deadlines: settings.shifts_deadlines,
-            chosen_by: match settings.choice {
-                Choice::At(time_ms) => Criterion::Time(time_ms),
-                Choice::Id(_) => Criterion::Id,
-                Choice::Newest => Criterion::Newest,
-            },
+            chosen_by: criterion_of(&settings.choice),
         };
         let mut restore = Restore {
             cluster: cluster.clone(),
@@ -115,7 +156,7 @@ impl Restore {
             warnings: Vec::new(),
             selection,
             settings,
-            name: identity.to_string(),
+            name: name::of(&identity),
             identity,
             phase: None,
             is_target_empty: false,
@@ -182,6 +223,7 @@ impl Restore {
         let is_same_backup = begun.backup == asked.backup
             || (begun.chosen_by == asked.chosen_by && asked.chosen_by != Criterion::Id);
         let has_same_options = begun.source_prefix == asked.source_prefix
+            && begun.source_tenant == asked.source_tenant
             && begun.replaces == asked.replaces
             && begun.shifts_deadlines == asked.shifts_deadlines;
         if !is_same_backup || !has_same_options {
@@ -208,10 +250,7 @@ impl Restore {
         let found = target_keys::first(&self.cluster, &target, self.settings.limits).await?;
         self.is_target_empty = found.is_none();
         match found.filter(|_| !self.settings.replaces) {
-            Some((database, key)) => Err(not_empty(&format!(
-                "such as `{}` in database {database}",
-                key.escape_ascii()
-            ))),
+            Some(key) => Err(not_empty(&example(&key))),
             None => Ok(()),
         }
     }
@@ -422,8 +461,19 @@ impl Restore {
         if fences.is_some_and(|fence| fence.name == self.name && fence.phase != Phase::Fencing) {
             return Ok(false);
         }
-        fence::remove(&self.cluster, &self.spans, &self.name).await?;
+        self.remove_fence().await?;
         Ok(true)
+    }
+
+    async fn remove_fence(&self) -> Result<()> {
+        // A whole restore that has begun in a cluster without tenants has fenced their keys too.
+        let is_whole = self.identity.target == RestoreTarget::default();
+        let spans = if is_whole {
+            &Scope::All.spans()
+        } else {
+            &self.spans
+        };
+        Ok(fence::remove(&self.cluster, spans, &self.name).await?)
     }
 
     async fn load_and_unfence(
@@ -457,7 +507,7 @@ impl Restore {
         }
         let is_complete = match self.own_fence().await?.map(|fence| fence.phase) {
             Some(Phase::Loaded | Phase::Unfencing) => {
-                fence::remove(&self.cluster, &self.spans, &self.name).await?;
+                self.remove_fence().await?;
                 true
             }
             // Another share has seen that everything is loaded. An abort would have deleted this share's keys.
@@ -530,6 +580,19 @@ fn no_keys(selection: &Selection, expired: u64) -> Error {
         selection.backup
     );
     Error::new(ErrorKind::NotFound, message).with_hint(format!("nothing was changed; {advice}"))
+}
+
+/// Returns the words that name the `stored` key as an example.
+fn example(stored: &[u8]) -> String {
+    let (id, key) = database::split(stored);
+    let owner = match id.tenant() {
+        database::TenantId::DEFAULT => String::new(),
+        tenant => format!(" of the tenant with the ID {tenant}"),
+    };
+    match id.number() {
+        database::HIDDEN => format!("such as the libraries of functions{owner}"),
+        number => format!("such as `{}` in database {number}{owner}", key.escape_ascii()),
+    }
 }
 
 fn not_empty(detail: &str) -> Error {

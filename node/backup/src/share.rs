@@ -21,9 +21,9 @@ pub(crate) use first::{delete_reports, lead};
 pub(crate) use other::contribute;
 pub(crate) use slices::slices;
 
-use crate::cut::PinnedCut;
+use crate::cut::{PinnedCut, Scope};
 use crate::error::{Error, ErrorKind, Result};
-use crate::format::{BackupId, Contents};
+use crate::format::{BackupId, Contents, sha256};
 use crate::job::Job;
 use crate::lock::Lock;
 use flotilla_client::internal::protocol::spans::CutId;
@@ -114,6 +114,9 @@ struct Settings {
     source: String,
     shares: u16,
     recipients: Vec<String>,
+    /// A hash of the covered keys, which depend on the cluster's tenants. It is empty if there are none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    keys: String,
 }
 
 /// The outcome of one share.
@@ -161,6 +164,10 @@ impl Settings {
             source: job.source(cluster),
             shares: share.count,
             recipients,
+            keys: match &job.scope {
+                Scope::BackedUp(spans) => sha256(format!("{spans:?}").as_bytes()),
+                _ => String::new(),
+            },
         }
     }
 }

@@ -204,6 +204,7 @@ mod tests {
             certificate: "client-cli".to_owned(),
             role: None,
             rules: None,
+            tenant: Default::default(),
             strict: false,
         };
         let plan = |is_dry, format: Format| {

@@ -1,5 +1,7 @@
 //! The arguments and the connections that `backup`, `restore`, `export` and `import` share.
 
+pub(super) mod tenants;
+
 use super::connect::{ConnectArguments, connect_with};
 use super::inquire::source;
 use super::output::KeyFormat;
@@ -13,12 +15,21 @@ use flotilla_backup::target::Limits;
 use flotilla_client::internal::protocol::DATABASE_PREFIX;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::{Setting, values};
+
+use flotilla_kv::database::{HIDDEN, TENANT_DATABASES, TenantId};
 use flotilla_kv::feature_level::ATOMIC_LEVEL;
 use flotilla_kv::limits::WHOLE_BYTES_MAX;
 use flotilla_server::admin::inquiry::Question;
 use flotilla_server::admin::stats::Stats;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+
+/// The limits that a tenant's own user assumes, because it cannot read the options. The nodes still enforce theirs.
+const UNKNOWN_LIMITS: Limits = Limits {
+    key_bytes: 64 << 10,
+    value_bytes: 512 << 20,
+    databases: TENANT_DATABASES as u64,
+};
 
 /// The choice of a backup.
 #[derive(Debug, Args)]
@@ -56,6 +67,11 @@ pub(super) struct KeyArguments {
 
 impl KeyArguments {
     pub(super) fn scope(&self) -> Result<Scope, Failure> {
+        if self.database == Some(HIDDEN) {
+            let message = format!("database {HIDDEN} is reserved for functions and tenants");
+            return Err(Failure::new(Code::Usage, message)
+                .hint("leave out --database, or choose a tenant with --tenant"));
+        }
         if self.prefix.is_none() && self.database.is_none() {
             return Ok(Scope::All);
         }
@@ -63,6 +79,16 @@ impl KeyArguments {
             database: self.database.unwrap_or(0),
             prefix: self.decode(self.prefix.as_deref().unwrap_or_default())?,
         })
+    }
+
+    /// Returns `true` if the flags have chosen a prefix.
+    pub(super) fn has_prefix(&self) -> bool {
+        self.prefix.is_some()
+    }
+
+    /// Fails if `tenant` cannot have the chosen database.
+    pub(super) fn check_database(&self, tenant: TenantId) -> Result<(), Failure> {
+        check_database(tenant, self.database)
     }
 
     /// Decodes a prefix of the chosen database.
@@ -73,6 +99,17 @@ impl KeyArguments {
             return Err(Failure::new(Code::Usage, message).hint("choose the database with --database"));
         }
         Ok(prefix.into())
+    }
+}
+
+/// Fails if `tenant` cannot have the chosen `database`. The default tenant has an option instead.
+pub(super) fn check_database(tenant: TenantId, database: Option<u16>) -> Result<(), Failure> {
+    match database {
+        Some(number) if !tenant.is_default() && number >= TENANT_DATABASES => {
+            let message = format!("a tenant has no database {number}");
+            Err(Failure::new(Code::Usage, message).hint(format!("choose one below {TENANT_DATABASES}")))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -142,8 +179,12 @@ pub(super) async fn free_bytes(cluster: &Cluster) -> Result<Vec<u64>, Failure> {
     Ok(rooms.map(|room| room.unwrap_or(u64::MAX)).collect())
 }
 
-/// Returns the smallest limits among the nodes that respond.
+/// Returns the smallest limits among the nodes that respond, for the tenant of `cluster`.
 pub(super) async fn limits(cluster: &Cluster) -> Result<Limits, Failure> {
+    let is_default = cluster.tenant().is_default();
+    if !is_default && tenants::own_tenant(&cluster.client()).await?.is_some() {
+        return Ok(UNKNOWN_LIMITS);
+    }
     let least = least_options(cluster).await?;
     let mut value_bytes = least("limits.value_bytes_max")?;
     // A node of the previous release may be down, or may return until the upgrade is final. It cannot read longer values.
@@ -153,7 +194,11 @@ pub(super) async fn limits(cluster: &Cluster) -> Result<Limits, Failure> {
     Ok(Limits {
         key_bytes: least("limits.key_bytes_max")?,
         value_bytes,
-        databases: least("resp.databases")?,
+        databases: if is_default {
+            least("resp.databases")?
+        } else {
+            TENANT_DATABASES.into()
+        },
     })
 }
 

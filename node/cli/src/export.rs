@@ -1,15 +1,16 @@
 //! `flotilla export`, which writes the keys of a cluster or of a backup as JSON lines or as an RDB file.
 
 use super::backup::{IdentityArguments, S3Arguments, backup_failure, show_progress};
-use super::bulk::{ChoiceArguments, KeyArguments, block_on, connect_cluster, interruptible};
+use super::bulk::tenants::{TenantArguments, roster};
+use super::bulk::{ChoiceArguments, KeyArguments, block_on, interruptible};
 use super::connect::ConnectArguments;
 use super::layout::Part::Line;
 use super::output::{self, Format};
 use clap::{ArgGroup, Args, ValueEnum};
 use flotilla_backup::cut::{PinnedCut, Scope};
 use flotilla_backup::export::{self, Form, Sink};
-use flotilla_backup::format::format_time;
-use flotilla_backup::merge::Selection;
+use flotilla_backup::format::{BackupTenant, DEFAULT_TENANT, format_time};
+use flotilla_backup::merge::{Choice, Selection};
 use flotilla_backup::{Error, Progress};
 use flotilla_config::exit::{Code, Failure};
 use serde_json::json;
@@ -23,6 +24,8 @@ const EXPORTED: &str = "exported {keys:count key} ({bytes:size}) as of {time}";
 pub(super) struct ExportArguments {
     #[command(flatten)]
     keys: KeyArguments,
+    #[command(flatten)]
+    tenant: TenantArguments,
     /// Write to this file, which appears or is replaced only when it is complete [default: standard output].
     #[arg(long)]
     file: Option<PathBuf>,
@@ -51,6 +54,15 @@ enum FileFormat {
 }
 
 impl ExportArguments {
+    /// Says that the export leaves out the other `tenants`, unless the operator has chosen one.
+    fn mention_others(&self, tenants: &[BackupTenant], format: Format) {
+        if self.tenant.tenant.is_none() && tenants.iter().any(|tenant| !tenant.id.is_default()) {
+            format.warn(
+                "the export has only the keys of the tenant default; export each other tenant with --tenant",
+            );
+        }
+    }
+
     fn form(&self) -> Form {
         let extension = self.file.as_deref().and_then(Path::extension);
         match self.format {
@@ -81,7 +93,7 @@ pub(super) fn run(arguments: &ExportArguments, format: Format) -> Result<(), Fai
                 let work = of_backup(arguments, location, scope, &sink, &progress, format);
                 supervise(&sink, &progress, work).await
             }
-            None => of_cluster(arguments, &scope, &sink, &progress).await,
+            None => of_cluster(arguments, &scope, &sink, &progress, format).await,
         }
     })?;
     let is_file = sink.is_file();
@@ -100,10 +112,23 @@ async fn of_cluster(
     scope: &Scope,
     sink: &Sink,
     progress: &Progress,
+    format: Format,
 ) -> Result<u64, Failure> {
     let mut pinned = None;
     let work = async {
-        let cluster = connect_cluster(&arguments.connection).await?;
+        let cluster = arguments.tenant.connect(&arguments.connection).await?;
+        let tenant = cluster.tenant();
+        arguments.keys.check_database(tenant)?;
+        let scope = &match scope {
+            Scope::Prefix { database, prefix } => Scope::of_prefix(tenant.database(*database), prefix),
+            _ => Scope::of_tenant(tenant),
+        };
+        // The cut reports a missing right more precisely.
+        if tenant.is_default()
+            && let Ok(roster) = roster(&cluster.client()).await
+        {
+            arguments.mention_others(&roster.tenants, format);
+        }
         let cut = pinned.insert(
             PinnedCut::take(&cluster, scope)
                 .await
@@ -134,9 +159,10 @@ async fn of_backup(
     let repository = arguments.s3.open(location)?;
     let identity = arguments.identity.load().await?;
     let choice = arguments.choice.choice();
-    let selection = Selection::choose(repository, identity, &choice, &scope.into())
+    let mut selection = Selection::choose(repository, identity, &choice, &scope.into())
         .await
         .map_err(backup_failure)?;
+    narrow_to_tenant(arguments, &mut selection, &choice, format).await?;
     let doubts = selection.doubts(&choice).await.map_err(backup_failure)?;
     let repository = selection.repository.clone();
     let time_ms = selection.backup.time_ms();
@@ -157,6 +183,28 @@ async fn of_backup(
         warn().await;
     }
     Ok(time_ms)
+}
+
+/// Narrows `selection` to the chosen tenant, or to the default one.
+async fn narrow_to_tenant(
+    arguments: &ExportArguments,
+    selection: &mut Selection,
+    choice: &Choice,
+    format: Format,
+) -> Result<(), Failure> {
+    let name = arguments.tenant.tenant.as_deref().unwrap_or(DEFAULT_TENANT);
+    selection
+        .prefer_flush_of(name, choice)
+        .await
+        .map_err(backup_failure)?;
+    let tenant = selection.tenant(name).await.map_err(backup_failure)?;
+    arguments.keys.check_database(tenant.id)?;
+    let tenants = selection.tenants().await.map_err(backup_failure)?;
+    if !tenants.is_empty() {
+        selection.mapping = selection.mapping.of_tenant(&tenant, tenant.id);
+        arguments.mention_others(&tenants, format);
+    }
+    Ok(())
 }
 
 /// Runs `work` until it ends or is interrupted, and shows its progress unless the lines go to the terminal.

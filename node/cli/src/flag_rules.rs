@@ -20,11 +20,11 @@ const MEANINGS: &[(&str, &str)] = &[
     ("dry-run", "Check and show, but change nothing."),
     ("file", "Write to this file instead of standard output."),
     ("id", "The ID of a backup."),
-    ("keep-changes", "The time for which a feed keeps a change."),
     (
         "if-not-exists",
         "Succeed if the object that the command creates exists.",
     ),
+    ("keep-changes", "The time for which a feed keeps a change."),
     ("key-format", "The encoding of keys in arguments and output."),
     ("limit", "The most rows to print."),
     ("log-level", "The node option log.level."),

@@ -7,13 +7,13 @@ mod verify;
 pub(super) use arguments::ImportArguments;
 
 use super::backup::{backup_failure, show_progress, with_progress};
-use super::bulk::{block_on, connect_cluster, interruptible};
+use super::bulk::{block_on, interruptible};
 use super::layout::Layout;
 use super::layout::Part::{Each, Line};
 use super::output::{self, Format, KeyFormat};
 use arguments::{Action, ImportCommand, ImportOptions};
 use flotilla_backup::Progress;
-use flotilla_client::internal::protocol::spans::KeySpan;
+
 use flotilla_config::exit::{Code, Failure};
 use flotilla_gateway::Translator;
 use flotilla_migrate::compare::existing;
@@ -62,7 +62,7 @@ pub(super) fn run(arguments: &ImportArguments, format: Format) -> Result<(), Fai
 
 /// Imports the files, or one snapshot of `source`, and returns the report.
 async fn copy(arguments: &ImportOptions, source: Option<Source>, format: Format) -> Result<String, Failure> {
-    let cluster = connect_cluster(&arguments.follower.connection).await?;
+    let cluster = arguments.follower.connect().await?;
     let settings = arguments.settings(&cluster, source.as_ref()).await?;
     let (inputs, mut survey) = match source {
         None => (arguments.open_files()?, SourceSurvey::default()),
@@ -149,24 +149,22 @@ fn survey(source: &Source, settings: &Settings, format: Format) -> Result<Source
     Ok(survey)
 }
 
-/// Clears the fences of all imports, and returns the report.
+/// Clears the fences of all imports into the tenant, and returns the report.
 async fn abort(arguments: &ImportOptions, format: Format) -> Result<String, Failure> {
-    let cluster = connect_cluster(&arguments.follower.connection).await?;
+    let cluster = arguments.follower.connect().await?;
     let is_dry = arguments.dry_run;
-    let mut fences = ImportFence::find(&cluster, &KeySpan::ALL)
-        .await
-        .map_err(backup_failure)?;
+    let mut fences = ImportFence::of_tenant(&cluster).await.map_err(backup_failure)?;
     if let Some(database) = arguments.input.database {
         let chosen: Vec<String> = fences
             .iter()
-            .filter(|fence| fence.is_of_key() || fence.touches(database))
+            .filter(|fence| fence.is_of_key() || fence.touches(cluster.tenant().database(database)))
             .map(|fence| fence.name.clone())
             .collect();
         fences.retain(|fence| chosen.contains(&fence.name));
     }
     if fences.is_empty() {
         return Err(Failure::new(Code::NotFound, "no import has left a key fenced")
-            .hint("to abort a restore, use `flotilla restore --abort`"));
+            .hint("to abort a restore, use `flotilla restore --abort`; another tenant needs --tenant"));
     }
     // The follower may have opened some ranges already, so the keys in the others are complete too.
     let status = Spool::find(&cluster).await.and_then(|spool| spool.status());

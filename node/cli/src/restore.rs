@@ -1,5 +1,7 @@
 //! `flotilla restore`, which loads a backup into a running cluster, and resumes or aborts such a load.
 
+mod tenants;
+
 use super::access_client::warn_of_unconfirmed;
 use super::backup::{IdentityArguments, RepositoryArguments, report_damage, with_progress};
 use super::bulk::{
@@ -14,14 +16,17 @@ use super::user::UserImport;
 use crate::backup::backup_failure;
 use flotilla_config::exit::{Code, Failure};
 
-use clap::Args;
-use flotilla_backup::cut::Scope;
+use clap::{ArgGroup, Args};
+use flotilla_backup::cut::{Cluster, Scope};
 use flotilla_backup::format::format_time;
 use flotilla_backup::merge::{Choice, Mapping, Selection};
 use flotilla_backup::restore::{Abort, AbortEffect, Outcome, Restore, Settings};
 use flotilla_backup::share::Share;
 use flotilla_backup::{Progress, RateLimit};
+use flotilla_client::internal::protocol::spans::stored_key;
+use flotilla_kv::database;
 use serde_json::json;
+use tenants::TenantPlan;
 
 const RESUME_OR_ABORT: &str =
     "the keys may still be fenced: repeat the command to resume, or add --abort to it";
@@ -34,6 +39,8 @@ const RESTORED: Layout = &[
         "[{dryRun?}would load|loaded] {keys:count key} ({bytes:size})\
          [{expired?}, without {expired:count expired key} (see --shift-deadlines)]",
     ),
+    Line("{addedTenants?}[{dryRun?}would add|added] {addedTenants:count tenant}: {addedTenants:list}"),
+    Line("{password?}its password is {password}"),
     Each("users", UserImport::LAYOUT),
     Line(
         "{dryRun?}would restore the state of {time}: {fence}|{complete?}restored the state of {time}|\
@@ -46,6 +53,7 @@ const ABORTED: &str = "{dryRun?}would abort the restore of {fence}, and [{emptie
 
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command")]
+#[command(group(ArgGroup::new("renamed").args(["prefix", "tenant"]).multiple(true)))]
 pub(super) struct RestoreArguments {
     #[command(flatten)]
     repository: RepositoryArguments,
@@ -55,9 +63,17 @@ pub(super) struct RestoreArguments {
     choice: ChoiceArguments,
     #[command(flatten)]
     keys: KeyArguments,
-    /// Restore the keys of --prefix under this prefix instead, in the same database.
-    #[arg(long = "as", value_name = "PREFIX", requires = "prefix")]
-    new_prefix: Option<String>,
+    /// Restore only this tenant, and create it if it is missing [default: all tenants of the backup].
+    ///
+    /// The other tenants keep serving. With --prefix or --database, the default is the tenant `default`. A tenant's own
+    /// user can restore only that tenant, and needs no flag.
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// Restore the keys of --prefix under this prefix instead, or without --prefix, into the tenant with this name.
+    ///
+    /// A new tenant gets the settings of the original, a new password, and none of its users.
+    #[arg(long = "as", value_name = "PREFIX|TENANT", requires = "renamed")]
+    new_name: Option<String>,
     /// Delete all keys that the target has, including those that the backup lacks.
     ///
     /// The command asks for confirmation, and reads all needed parts once before it deletes anything.
@@ -91,7 +107,7 @@ pub(super) struct RestoreArguments {
     dry_run: bool,
     /// Give up an interrupted restore: delete the keys behind its fence, and remove the fence.
     ///
-    /// Stop all processes of the restore first, and pass the same --prefix, --database and --as. The old keys of a
+    /// Stop all processes of the restore first, and pass the same --tenant, --prefix, --database and --as. The old keys of a
     /// --replace stay only if nothing has been loaded yet. The repository need not be readable.
     #[arg(long)]
     abort: bool,
@@ -99,9 +115,25 @@ pub(super) struct RestoreArguments {
     connection: ConnectArguments,
 }
 
+impl RestoreArguments {
+    /// Returns the name of the tenant that gets a copy of another one.
+    fn copy_name(&self) -> Option<&str> {
+        self.new_name.as_deref().filter(|_| !self.keys.has_prefix())
+    }
+}
+
 pub(super) fn run(arguments: &RestoreArguments, format: Format) -> Result<(), Failure> {
+    if arguments.users && arguments.copy_name().is_some() {
+        let message =
+            "a copy of a tenant cannot have the original's users, because a password selects its tenant";
+        return Err(
+            Failure::new(Code::Usage, message).hint("leave out --users, and the copy gets a new password")
+        );
+    }
     let mut mapping = Mapping::from(arguments.keys.scope()?);
-    if let (Mapping::Prefix { to, .. }, Some(text)) = (&mut mapping, &arguments.new_prefix) {
+    if let (Mapping::Prefix { to, .. }, Some(text)) = (&mut mapping, &arguments.new_name)
+        && arguments.keys.has_prefix()
+    {
         *to = arguments.keys.decode(text)?;
     }
     let report = block_on(async {
@@ -122,30 +154,30 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
     let repository = arguments.repository.open()?;
     let identity = arguments.identity.load().await?;
     let choice = arguments.choice.choice();
-    let selection = Selection::choose(repository, identity, &choice, mapping)
+    let mut selection = Selection::choose(repository, identity, &choice, mapping)
         .await
         .map_err(backup_failure)?;
     super::backup::warn_of_future(&selection.repository).await;
-    let target = selection.mapping.target();
     let cluster = connect_cluster(&arguments.connection).await?;
-    let settings = Settings {
-        choice,
-        replaces: arguments.replace,
-        shifts_deadlines: arguments.shift_deadlines,
-        share: arguments.share.unwrap_or(Share::WHOLE),
-        rate: RateLimit::new(arguments.rate),
-        limits: limits(&cluster).await?,
-        split_bytes: least_options(&cluster).await?("split.bytes")?,
-        free_bytes: free_bytes(&cluster).await?,
-        has_users: arguments.users,
-    };
-    let imports_users = arguments.users && settings.share.is_first();
+    let mut plan = TenantPlan::begin(arguments, &cluster.client()).await?;
+    let tenant = plan
+        .map(&mut selection, &choice, &cluster)
+        .await
+        .map_err(backup_failure)?;
+    arguments.keys.check_database(tenant)?;
+    let cluster = cluster.with_tenant(tenant);
+    let target = selection.mapping.target();
+    let settings = settings(arguments, &cluster, &plan).await?;
+    let share = settings.share;
+    if !arguments.users {
+        plan.plan_logins(share)?;
+    }
     let restore = Restore::inspect(&cluster, selection, settings)
         .await
         .map_err(backup_failure)?;
-    let users = if imports_users {
+    let users = if arguments.users && share.is_first() {
         let text = restore.users().await.map_err(backup_failure)?;
-        Some(UserImport::of_backup(&cluster.client(), &text, arguments.replace).await?)
+        Some(UserImport::of_backup(&cluster.client(), &text, &plan.restored, arguments.replace).await?)
     } else {
         None
     };
@@ -154,19 +186,21 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
         let resuming = restore.is_resumed().then_some("resuming the restore of");
         format.remark(&format!("{} {}", resuming.unwrap_or("restoring"), restore.name()));
     }
-    restore.warnings().iter().for_each(|warning| format.warn(warning));
+    let warnings = [restore.warnings(), &plan.warnings].concat();
+    warnings.iter().for_each(|warning| format.warn(warning));
     if restore.endangers_keys() && !arguments.yes && !arguments.dry_run {
-        confirm(&target)?;
+        confirm(&target, plan.target.as_deref())?;
     }
-    let import_users = async {
+    let prepare = async {
+        plan.apply(&cluster.client(), share).await?;
         if let Some(users) = &users {
             warn_of_unconfirmed(&users.apply(&cluster.client(), arguments.dry_run).await?);
         }
         Ok(())
     };
-    let outcome = verify_and_load(&restore, import_users, arguments.dry_run).await?;
-    let item = json!({
-        "backup": restore.backup(),
+    let outcome = verify_and_load(&restore, prepare, arguments.dry_run).await?;
+    let mut item = json!({
+    "backup": restore.backup(),
         "time": format_time(restore.backup().time_ms()),
         "fence": restore.name(),
         "keys": outcome.tally.keys,
@@ -175,11 +209,38 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
         "replaced": restore.deletes_keys(),
         "resumed": restore.is_resumed(),
         "users": users.map(|users| users.json(arguments.dry_run)),
-        "warnings": restore.warnings(),
+        "warnings": warnings,
         "complete": outcome.is_complete,
         "dryRun": arguments.dry_run,
     });
+    plan.describe(&mut item, arguments.dry_run);
     Ok(format.render("Restore", [item], RESTORED))
+}
+
+async fn settings(
+    arguments: &RestoreArguments,
+    cluster: &Cluster,
+    plan: &TenantPlan,
+) -> Result<Settings, Failure> {
+    let mut settings = Settings {
+        choice: arguments.choice.choice(),
+        replaces: arguments.replace,
+        shifts_deadlines: arguments.shift_deadlines,
+        share: arguments.share.unwrap_or(Share::WHOLE),
+        rate: RateLimit::new(arguments.rate),
+        limits: limits(cluster).await?,
+        split_bytes: 0,
+        free_bytes: Vec::new(),
+        has_users: arguments.users || (plan.target.is_none() && plan.creates_tenants()),
+        tenant: plan.target.clone(),
+        source_tenant: plan.source.clone(),
+    };
+    // A tenant's own user may neither split ranges nor see the disks.
+    if !plan.is_own {
+        settings.split_bytes = least_options(cluster).await?("split.bytes")?;
+        settings.free_bytes = free_bytes(cluster).await?;
+    }
+    Ok(settings)
 }
 
 /// Verifies the backup if that is needed, and then runs `before_load` and loads the keys unless this is a dry run.
@@ -214,10 +275,15 @@ async fn abort(arguments: &RestoreArguments, mapping: Mapping, format: Format) -
     };
     let mapping = narrowed.await.map_or(mapping, |selection| selection.mapping);
     let cluster = connect_cluster(&arguments.connection).await?;
-    let abort = Abort::find(&cluster, &mapping).await.map_err(backup_failure)?;
+    let plan = TenantPlan::begin(arguments, &cluster.client()).await?;
+    let mapping = plan.in_target(mapping)?;
+    let tenant = plan.target.as_deref();
+    let abort = Abort::find(&cluster, &mapping, tenant)
+        .await
+        .map_err(backup_failure)?;
     if !arguments.dry_run {
         if abort.effect() == AbortEffect::DeletesAllKeys && !arguments.yes {
-            confirm(&mapping.target())?;
+            confirm(&mapping.target(), tenant)?;
         }
         let hint = "the keys may still be fenced: repeat the command";
         interruptible("the abort", hint, async {
@@ -240,20 +306,24 @@ async fn abort(arguments: &RestoreArguments, mapping: Mapping, format: Format) -
     Ok(format.render("RestoreAbort", [item], &[Line(ABORTED)]))
 }
 
-/// Asks the user to type the prefix whose keys are about to be deleted. Fails if there is no terminal.
-pub(super) fn confirm(target: &Scope) -> Result<(), Failure> {
-    let (keys, word) = match target {
-        Scope::All => ("all keys of all databases".to_owned(), "all".to_owned()),
-        Scope::Prefix { database, prefix } if prefix.is_empty() => {
-            (format!("all keys of database {database}"), "all".to_owned())
-        }
+/// Asks the user to type the prefix whose keys are about to be deleted, or the name of their `tenant`. Fails if there
+/// is no terminal.
+pub(super) fn confirm(target: &Scope, tenant: Option<&str>) -> Result<(), Failure> {
+    let mut word = tenant.unwrap_or("all").to_owned();
+    let mut keys = match target {
+        Scope::Tenants(ids) if ids.len() > 1 => format!("all keys of {} tenants", ids.len()),
+        Scope::All | Scope::BackedUp(_) | Scope::Tenants(_) => "all keys of all databases".to_owned(),
         Scope::Prefix { database, prefix } => {
-            let prefix = KeyFormat::Escaped.show(prefix);
-            (
-                format!("the keys with the prefix `{prefix}` in database {database}"),
-                prefix,
-            )
+            let stored = stored_key(*database, prefix);
+            let (id, prefix) = database::split(&stored);
+            if prefix.is_empty() {
+                format!("all keys of database {}", id.number())
+            } else {
+                word = KeyFormat::Escaped.show(prefix);
+                format!("the keys with the prefix `{word}` in database {}", id.number())
+            }
         }
     };
+    keys.extend(tenant.map(|name| format!(" of the tenant {name}")));
     super::confirm::deletion(&keys, &word)
 }

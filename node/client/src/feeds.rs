@@ -5,7 +5,10 @@
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::internal::protocol::spans::{Feed, KeySpan, SpanRequest, SpanResponse};
+use crate::internal::protocol::DATABASE_PREFIX;
+use crate::internal::protocol::spans::{
+    Feed, KeySpan, SpanRequest, SpanResponse, prefix_end, split_stored_key,
+};
 use crate::spans::{SpanError, retry};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -50,7 +53,10 @@ impl FeedStatus {
     pub fn is_complete(&self) -> bool {
         match self.feed.database {
             Some(database) => self.spans == KeySpan::of_prefix(database, &self.feed.prefix),
-            None => self.spans == [KeySpan::ALL],
+            // The feed of a backup leaves out caches and removed tenants.
+            None => self.spans.iter().all(|span| {
+                is_border_of_tenant(&span.start) && span.end.as_deref().is_none_or(is_border_of_tenant)
+            }),
         }
     }
 }
@@ -132,6 +138,13 @@ impl Client {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns `true` if the keys of a tenant, or its libraries of functions, may begin or end at the stored key `position`.
+fn is_border_of_tenant(position: &[u8]) -> bool {
+    // The last database holds the tenants, each behind four bytes of ID and one byte for its own database.
+    let is_in_last_database = matches!(split_stored_key(position), (u16::MAX, rest) if rest.len() <= 5);
+    position.is_empty() || is_in_last_database || prefix_end(DATABASE_PREFIX).as_deref() == Some(position)
 }
 
 /// The reason why [`Client::add_feed`] failed.

@@ -79,6 +79,12 @@ enum Handling {
     Admin,
 }
 
+fn tenant_full() -> Rejection {
+    let why = "the tenant has reached its limit on size, and nothing was changed: delete keys, or raise the limit \
+        with `flotilla tenant set`";
+    Rejection::BadRequest(why.to_owned())
+}
+
 impl Native {
     /// Creates the gateway. It shares the limits and the memory of the Redis gateway that has `options`.
     pub fn new(service: Arc<dyn Service>, admin: Arc<dyn Admin>, options: &RespOptions) -> Native {
@@ -183,6 +189,12 @@ impl Native {
             return Ok(Handling::Commands(Box::new(commands), redis.runtime.clone()));
         }
         checks::validate(&envelope.action, limits, &*self.0.service)?;
+        if let Action::Span(request) = &envelope.action
+            && rights::tenant::adds_data(request)
+            && !self.admits_load(principal.tenant(), payload.len())
+        {
+            return Err(tenant_full());
+        }
         if let Some((kind, action)) = rights::event(&envelope.action) {
             principal.record(kind, action);
         }
@@ -191,6 +203,17 @@ impl Native {
         };
         let translation = Translation::Request(request, RequestKind::Meta);
         Ok(Handling::Translated(translation))
+    }
+
+    /// Counts `bytes` that a user of `tenant` imports or restores. Returns `false` if the tenant is full. The loads of the
+    /// default tenant's users are not limited, because those are admins.
+    fn admits_load(&self, tenant: TenantId, bytes: usize) -> bool {
+        let redis = self.0.redis.get().filter(|_| !tenant.is_default());
+        let Some(node) = redis.and_then(|redis| redis.node.upgrade()?.tenant(tenant)) else {
+            return true;
+        };
+        node.quota.note_write(bytes);
+        !node.quota.is_full()
     }
 
     /// Counts a `request` for keys towards the size of `tenant`. Rejects it if it would add data to a full tenant.
@@ -205,15 +228,15 @@ impl Native {
         let quota = &node.ok_or(Rejection::Refused(Reason::Stopping))?.quota;
         let is_write = request.kind == Kind::Write;
         if is_write && quota.is_full() && flotilla_kv::growth(&request.payload) > 0 {
-            return Err(Rejection::BadRequest(
-                "the tenant has reached its limit on size, and nothing was changed: delete keys, or raise the limit with \
-                 `flotilla tenant set`"
-                    .to_owned(),
-            ));
+            return Err(tenant_full());
         }
-        if quota.limit() > 0 {
-            let keys = std::iter::once(&request.routing_key()[..]);
-            quota.note_command(keys, is_write.then_some(request.payload.len()));
+        if is_write && quota.is_behind() {
+            // The client repeats the request after a pause, in which the eviction catches up.
+            return Err(Rejection::Refused(Reason::Overloaded));
+        }
+        quota.note_use(std::iter::once(&request.routing_key()[..]));
+        if is_write {
+            quota.note_write(request.payload.len());
         }
         Ok(())
     }

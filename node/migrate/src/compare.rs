@@ -18,9 +18,10 @@ use crate::rows::RowClient;
 use crate::source::{DumpedValue, HEARTBEAT_KEY, KeyCount, KeyReader, ScanCursor, Source};
 use bytes::Bytes;
 use digest::KeyDigest;
-use flotilla_backup::cut::Cluster;
+use flotilla_backup::cut::{Cluster, Scope};
 use flotilla_backup::{Error, ErrorKind, Progress, Result};
-use flotilla_client::internal::protocol::spans::{KeySpan, split_stored_key};
+use flotilla_client::internal::protocol::spans::KeySpan;
+use flotilla_kv::database;
 use flotilla_rdb::{Key, functions};
 use futures_util::future::LocalBoxFuture;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -312,7 +313,9 @@ impl Comparison {
             keys_left: if is_complete { u64::MAX } else { SAMPLE_KEYS },
         });
         if is_complete {
-            let spans = KeySpan::of_prefix(target, b"").into_iter();
+            let spans = Scope::of_prefix(self.settings.tenant.database(target), b"")
+                .spans()
+                .into_iter();
             self.passes
                 .extend(spans.map(|span| Pass::Cluster { database, span }));
         }
@@ -380,7 +383,7 @@ impl Comparison {
         let names = page
             .keys
             .iter()
-            .map(|(key, _)| key.slice_ref(split_stored_key(key).1));
+            .map(|(key, _)| key.slice_ref(database::split(key).1));
         let mut absent = Vec::new();
         for names in names.collect::<Vec<_>>().chunks(PROBED_KEYS_MAX) {
             absent.extend(block_in_place(|| self.reader.absent(database, names))?);

@@ -50,7 +50,7 @@ use futures_util::future::LocalBoxFuture;
 use receiver::ReceiverCount;
 use recopy::Recopier;
 use replica::Replica;
-use spool::{BEGIN_AGAIN, CHECKPOINT, FINISH, FINISH_LOCK, FOLLOWER_LOCK, LINK, Redo, SNAPSHOT};
+use spool::{BEGIN_AGAIN, CHECKPOINT, FINISH, FINISH_LOCK, FOLLOWER_LOCK, LINK, Redo, SNAPSHOT, TENANT};
 use std::fs::File;
 use std::time::Duration;
 use streams::Streams;
@@ -445,6 +445,10 @@ fn conflict(spool: &Spool, problem: &str, hint: &str) -> Error {
 
 /// Fails unless `options` can begin or continue the import that has this `checkpoint`.
 fn check_start(options: &FollowerOptions, checkpoint: &Checkpoint) -> Result<()> {
+    if checkpoint.phase != Phase::Preparing && options.spool.tenant()? != options.settings.tenant {
+        let hint = "repeat the original command, or begin another import with a new --spool";
+        return Err(conflict(&options.spool, "belongs to another tenant", hint));
+    }
     // A spool never begins again, or a supervisor that repeats --replace could delete the only copy of the
     // keys.
     let (problem, hint) = match (checkpoint.phase, &options.source) {
@@ -479,7 +483,8 @@ async fn begin(
     let settings = options.settings;
     if !checkpoint.fence.is_empty() && !settings.replaces {
         // An earlier attempt may have been killed after it had raised its fence.
-        Mirror::new(&options.cluster, checkpoint.fence.clone(), None)
+        let earlier = options.cluster.clone().with_tenant(spool.tenant()?);
+        Mirror::new(&earlier, checkpoint.fence.clone(), None)
             .lift()
             .await?;
     }
@@ -494,6 +499,7 @@ async fn begin(
         checkpoint.fence.clone(),
         settings.target_database(),
     );
+    spool.save(TENANT, &settings.tenant)?;
     spool.save(CHECKPOINT, checkpoint)?;
     if !settings.replaces {
         // A snapshot is costly for the source, so check first that the target will accept it.

@@ -4,24 +4,25 @@
 //! and begins one only when the previous one has succeeded.
 
 use crate::rows::{self, RowClient, member_bytes};
-use bytes::Bytes;
+
 use flotilla_backup::cut::{Cluster, Scope};
 use flotilla_backup::format::Purpose;
 use flotilla_backup::{Error, ErrorKind, Result, pieces};
 use flotilla_client::SpanError;
 use flotilla_client::internal::protocol::spans::{KeySpan, SpanRefusal, SpanRequest};
+use flotilla_kv::database::TenantId;
 use flotilla_kv::spans::protocol::Action;
 use flotilla_kv::{Change, CollectionChange, Content};
 
 /// The number of steps that [`Mirror::install`] takes.
 pub(crate) const INSTALL_STEPS: u64 = 2;
 
-/// Returns the keys of `database`, or of all databases if it is `None`.
-pub(crate) fn scope_of(database: Option<u16>) -> Scope {
-    database.map_or(Scope::All, |database| Scope::Prefix {
-        database,
-        prefix: Bytes::new(),
-    })
+/// Returns the keys of the tenant's `database`, or of all its databases if that is `None`.
+pub(crate) fn scope_of(tenant: TenantId, database: Option<u16>) -> Scope {
+    match database {
+        Some(number) => Scope::of_prefix(tenant.database(number), b""),
+        None => Scope::of_tenant(tenant),
+    }
 }
 
 /// The handle of one fence.
@@ -36,7 +37,7 @@ impl Mirror {
         Mirror {
             rows: RowClient::new(cluster),
             name,
-            spans: scope_of(database).spans(),
+            spans: scope_of(cluster.tenant(), database).spans(),
         }
     }
 
@@ -76,7 +77,14 @@ impl Mirror {
     /// Removes the fence.
     pub(crate) async fn lift(&self) -> Result<()> {
         let unfence = |span| SpanRequest::Unfence(span, self.name.clone());
-        Ok(self.rows.cluster.send_to_all(&self.spans, unfence).await?)
+        // A follower that release 0.1.4 has begun has also fenced the room for other tenants.
+        let is_whole_default = self.spans == Scope::of_tenant(TenantId::DEFAULT).spans();
+        let spans = if is_whole_default {
+            &Scope::All.spans()
+        } else {
+            &self.spans
+        };
+        Ok(self.rows.cluster.send_to_all(spans, unfence).await?)
     }
 
     /// Checks that all ranges still have the fence, and that none has seen a later step than `step`.
@@ -91,7 +99,11 @@ impl Mirror {
 
     /// Deletes the fenced keys that a flush of `database`, or of all databases, deletes.
     pub(crate) async fn flush(&self, step: u64, database: Option<u16>) -> Result<()> {
-        let flushed = database.map_or_else(Scope::visible_spans, |_| scope_of(database).spans());
+        let tenant = self.rows.cluster.tenant();
+        let flushed = match database {
+            Some(_) => scope_of(tenant, database).spans(),
+            None => Scope::visible_spans(tenant),
+        };
         let within =
             |fenced: &KeySpan| Vec::from_iter(flushed.iter().filter_map(|span| span.overlap(fenced)));
         let spans: Vec<KeySpan> = self.spans.iter().flat_map(within).collect();

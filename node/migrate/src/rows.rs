@@ -6,7 +6,7 @@ use flotilla_backup::pieces::{self, LOAD_MEMBERS_MAX, PIECE_BYTES_MAX};
 use flotilla_backup::target::Routes;
 use flotilla_client::SpanError;
 use flotilla_client::internal::protocol::DATABASE_PREFIX;
-use flotilla_client::internal::protocol::spans::{KeySpan, SpanRequest, SpanResponse, split_stored_key};
+use flotilla_client::internal::protocol::spans::{KeySpan, SpanRequest, SpanResponse};
 use flotilla_kv::limits::LOADED_KEYS_MAX;
 use flotilla_kv::spans::protocol::{Action, Body, Read, Reply, WantedRows, Write};
 use flotilla_kv::{Answer, Change, Content, Slice};
@@ -43,15 +43,14 @@ pub(crate) fn request(span: &KeySpan, action: Action<'_>) -> SpanRequest {
 /// Checks that all nodes accept requests for rows from this client, with one that changes nothing.
 pub(crate) async fn check_support(cluster: &Cluster) -> Result<(), SpanError> {
     let nothing = |span| request(&span, Action::Put(Vec::new()));
-    cluster
-        .write_span(None, pieces::span_of(&Bytes::new(), b""), nothing)
-        .await
+    cluster.write_span(None, cluster.probed_span(), nothing).await
 }
 
-/// Returns `true` if the nodes accept requests for rows from this client, which needs the role admin.
+/// Returns `true` if the nodes accept requests for rows from this client, which needs the role admin. Without rows,
+/// a client can write only into its own tenant, so a denial is an error unless the target is the default tenant.
 pub(crate) async fn is_permitted(cluster: &Cluster) -> Result<bool, SpanError> {
     match check_support(cluster).await {
-        Err(SpanError::Request(error)) if error.is_denied() => Ok(false),
+        Err(SpanError::Request(error)) if error.is_denied() && cluster.tenant().is_default() => Ok(false),
         outcome => outcome.map(|()| true),
     }
 }
@@ -179,7 +178,7 @@ pub(crate) fn batches<'a, T>(
     for (at, (key, bytes, members)) in items.iter().map(describe).enumerate() {
         let place = (
             routes.locate(key).0,
-            split_stored_key(key).0,
+            flotilla_kv::database::split(key).0,
             key < DATABASE_PREFIX,
         );
         totals = (totals.0 + key.len() + bytes, totals.1 + members);

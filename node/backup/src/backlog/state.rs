@@ -1,7 +1,7 @@
 //! The positions and the changes of a backlog. This module sends no requests.
 
 use super::{ExtendError, Interval, Lane, NO_TARGET, Page, QUIET_RANGES_PER_ROUND, cursor_of, gaps};
-use crate::cut::Scope;
+use crate::cut::{Scope, key_spans};
 use crate::error::{Error, ErrorKind, Result};
 use crate::merge::ChangeSet;
 use crate::span_set::SpanSet;
@@ -46,11 +46,7 @@ fn flushed_within(point: &FlushPoint, spans: &[KeySpan]) -> SpanSet {
         tenant: TenantId(point.tenant),
         number: point.database,
     };
-    let flushed: Vec<KeySpan> = scope
-        .spans()
-        .into_iter()
-        .map(|(start, end)| KeySpan { start, end })
-        .collect();
+    let flushed = key_spans(scope.spans());
     let both = flushed
         .iter()
         .flat_map(|flushed| spans.iter().filter_map(|span| span.overlap(flushed)));

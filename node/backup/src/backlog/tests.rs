@@ -312,3 +312,38 @@ fn only_the_points_of_one_flush_in_all_ranges_are_a_cut() {
     with_gap.ranges.remove(0);
     assert!(covers(&partial, &with_gap, &Scope::All));
 }
+
+#[test]
+fn each_tenant_stops_at_its_own_flush_with_all_its_keys() {
+    use flotilla_kv::database::TenantId;
+    let tenants = [1, 2].map(|id| BackupTenant {
+        id: TenantId(id),
+        ..BackupTenant::default()
+    });
+    let cut = cut_of(&["m"], &[5, 15]);
+    let point = |span: KeySpan, flush: u64| FlushPoint {
+        span,
+        tenant: 1,
+        database: None,
+        version: 11,
+        time_ms: flush,
+        is_recorded: true,
+        id: [1, 1, flush],
+    };
+    let [first, second] = [1, 2].map(|id| Scope::of_tenant(TenantId(id)).hull());
+    let whole = [point(first.clone(), 1), point(second.clone(), 2)];
+    assert_eq!(partial_flush(&whole, &cut, &Scope::All, &tenants), None);
+    let held = cut_holding_back(&cut, &whole[..1]);
+    let version = |span: &KeySpan| held.range_of(&span.start).unwrap().position.version;
+    assert_eq!(
+        [version(&first), version(&second), held.time_ms],
+        [10, 15, cut.time_ms]
+    );
+
+    let one_database = Scope::of_prefix(TenantId(2).database(0), b"").hull();
+    let partial = [point(first, 1), point(one_database, 2)];
+    assert_eq!(
+        partial_flush(&partial, &cut, &Scope::All, &tenants).as_deref(),
+        Some(&partial[1..])
+    );
+}

@@ -6,6 +6,7 @@ use crate::format::{LeftOut, Purpose};
 use flotilla_client::internal::protocol::NodeRow;
 use flotilla_client::internal::protocol::spans::{Cut, KeySpan, SpanRequest, SpanResponse};
 use flotilla_client::{Client, ClientOptions, Error, SpanError, Witness};
+use flotilla_kv::database::TenantId;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ pub struct Cluster {
     direct: Arc<Mutex<BTreeMap<u64, DirectConnection>>>,
     /// The witness that checks the responses, if a rollback of the cluster must be detected.
     witness: Option<Witness>,
+    tenant: TenantId,
 }
 
 /// The direct connection to one node.
@@ -57,9 +59,30 @@ impl Cluster {
             options,
             direct: Arc::default(),
             witness: None,
+            tenant: TenantId::DEFAULT,
         };
         cluster.refresh().await;
         cluster
+    }
+
+    /// Returns the same connections for an import, an export or a restore that concerns only `tenant`.
+    #[must_use]
+    pub fn with_tenant(self, tenant: TenantId) -> Cluster {
+        Cluster { tenant, ..self }
+    }
+
+    /// Returns the tenant that [`Cluster::with_tenant`] has chosen, or the default one.
+    pub fn tenant(&self) -> TenantId {
+        self.tenant
+    }
+
+    /// Returns the span of one key of that tenant, for a request that only tests the client's rights.
+    pub fn probed_span(&self) -> KeySpan {
+        let key = flotilla_kv::database::key(self.tenant.database(0), b"");
+        KeySpan {
+            end: Some([&key[..], &[0]].concat().into()),
+            start: key.into_owned().into(),
+        }
     }
 
     /// Returns the same connections, whose cuts and changes `witness` checks.

@@ -11,6 +11,7 @@ use flotilla_client::internal::protocol::spans::{
     Cut, FenceState, FencedSpan, KeySpan, SpanRefusal, SpanRequest, SpanResponse,
 };
 use flotilla_client::{Client, Error, SpanError};
+use flotilla_kv::database::TenantId;
 
 /// Returns the error for a command that finds the fence of an import in its way.
 pub fn unfinished_import(name: &str) -> crate::Error {
@@ -139,7 +140,11 @@ fn within(fences: &[LeftOut], scope: &Scope) -> Vec<LeftOut> {
 /// Returns `true` if `left_out` has all keys of `scope`.
 fn covers(left_out: &[LeftOut], scope: &Scope) -> bool {
     let fenced: SpanSet = left_out.iter().map(|part| part.span.clone()).collect();
-    fenced.covers(&scope.spans())
+    match scope {
+        // A backup has this scope only in a cluster without tenants, whose imports do not fence the room for them.
+        Scope::All => fenced.covers(&Scope::of_tenant(TenantId::DEFAULT).spans()),
+        _ => fenced.covers(&scope.spans()),
+    }
 }
 
 #[cfg(test)]

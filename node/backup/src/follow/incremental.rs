@@ -2,13 +2,13 @@
 
 use super::overflow::{Overflow, bytes_to_copy};
 use crate::PartWriter;
-use crate::backlog::{Backlog, ExtendError, Interval, Pause, cut_before};
+use crate::backlog::{Backlog, ExtendError, Interval, Pause, covers, cut_before, cut_holding_back};
 use crate::cut::PinnedCut;
 use crate::error::Result;
-use crate::format::{BackupId, CLOCK_TOLERANCE_MS, Contents, FLUSH_LEAD_MS, LeftOut, Manifest};
+use crate::format::{BackupId, BackupTenant, CLOCK_TOLERANCE_MS, Contents, FLUSH_LEAD_MS, LeftOut, Manifest};
 use crate::job::Job;
 use crate::share::index_of;
-use flotilla_client::internal::protocol::spans::Cut;
+use flotilla_client::internal::protocol::spans::{Cut, FlushPoint};
 use flotilla_client::{Cursor, Witness};
 
 /// The beginning of the names of an incremental backup's files.
@@ -32,6 +32,8 @@ enum Occasion<'c> {
     Overflow(&'c PinnedCut),
     /// A flush follows the backup's cut.
     Flush,
+    /// Flushes follow the positions of some tenants, and the other tenants have reached the backup's cut.
+    TenantFlushes(&'c [FlushPoint]),
 }
 
 /// Returns the ID for the backup of `cut`. Backups are ordered by their times, so a coordinator whose clock is behind
@@ -54,6 +56,7 @@ impl Tail {
     pub(super) async fn after(job: &Job, parent: &Manifest, tail: Option<Tail>) -> Result<Tail, ExtendError> {
         if let Some(tail) = tail
             && tail.parent == parent.id
+            && tail.backlog.job().scope == job.scope
             && !tail.backlog.has_failed().await
         {
             return Ok(tail);
@@ -89,14 +92,18 @@ impl Tail {
                 parent.id
             )));
         }
-        while let Some(points) = guard(job, pause.next_flush(&cut)).await? {
-            let before = cut_before(&cut, &points);
+        let tenants = job.stop.guard(job.read_tenants()).await?;
+        while let Some(points) = guard(job, pause.next_flush(&cut, &tenants)).await? {
+            let is_one_flush = points.iter().all(|point| point.id == points[0].id);
+            let (before, occasion) = if is_one_flush && covers(&points, &cut, &job.scope) {
+                (cut_before(&cut, &points), Occasion::Flush)
+            } else {
+                (cut_holding_back(&cut, &points), Occasion::TenantFlushes(&points))
+            };
             // The previous chain has this backup if it was still growing at the flush.
             let ids = job.stop.guard(job.repository.ids()).await?;
             if !ids.contains(&id_after(parent, &before)) {
-                let manifest = self
-                    .write(parent, pause, &before, left_out, Occasion::Flush)
-                    .await?;
+                let manifest = self.write(parent, pause, &before, left_out, occasion).await?;
                 self.backlog.pass(&points).await;
                 self.parent = manifest.id.clone();
                 return Ok(manifest);
@@ -136,6 +143,10 @@ impl Tail {
         occasion: Occasion<'_>,
     ) -> Result<Manifest, ExtendError> {
         let job = self.backlog.job();
+        let mut tenants = job.stop.guard(job.read_tenants()).await?;
+        if let Occasion::TenantFlushes(points) = occasion {
+            note_flushes(&mut tenants, points);
+        }
         let interval = pause.seal(cut).await?;
         let id = id_after(parent, cut);
         let write = async {
@@ -144,7 +155,7 @@ impl Tail {
                     Occasion::Overflow(pinned) => {
                         Some(Overflow::open(job, parent, pinned, &interval.lost).await?)
                     }
-                    Occasion::Interval | Occasion::Flush => None,
+                    Occasion::Interval | Occasion::Flush | Occasion::TenantFlushes(_) => None,
                 };
                 write_files(job, &id, cut, &interval, overflow.as_ref()).await
             };
@@ -156,6 +167,7 @@ impl Tail {
             let unchanged_since_ms = interval.last_change_ms.max(parent.time_ms());
             let contents = Contents {
                 left_out,
+                tenants,
                 before_flush_from_ms: matches!(occasion, Occasion::Flush)
                     .then_some(lead_start_ms.min(unchanged_since_ms)),
                 ..contents?
@@ -170,6 +182,14 @@ impl Tail {
             self.backlog.put_back(interval).await;
         }
         written
+    }
+}
+
+/// Records the time of the flush in each of `tenants` that has one among `points`.
+fn note_flushes(tenants: &mut [BackupTenant], points: &[FlushPoint]) {
+    for tenant in tenants {
+        let own = points.iter().filter(|point| point.tenant == tenant.id.0);
+        tenant.before_flush_at_ms = own.map(|point| point.time_ms).min();
     }
 }
 

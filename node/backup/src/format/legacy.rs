@@ -43,8 +43,13 @@ fn restore(name: &str) -> Option<RestoreIdentity> {
     Some(RestoreIdentity {
         backup: backup.parse().ok()?,
         chosen_by,
-        target: RestoreTarget { database, prefix },
+        target: RestoreTarget {
+            database,
+            prefix,
+            tenant: None,
+        },
         source_prefix,
+        source_tenant: None,
         replaces: options.contains(", replacing"),
         shifts_deadlines: options.contains(", shifting deadlines"),
     })

@@ -2,9 +2,13 @@
 
 use super::id::BackupId;
 use super::purpose::Purpose;
-use super::{DecodeError, ENCRYPTED_SUFFIX, FORMAT, FORMAT_LACKING_KEYS, json, legacy, sha256};
+use super::tenant::{BackupTenant, DEFAULT_TENANT};
+use super::{
+    DecodeError, ENCRYPTED_SUFFIX, FORMAT, FORMAT_LACKING_KEYS, FORMAT_WITH_TENANTS, json, legacy, sha256,
+};
 use bytes::Bytes;
 use flotilla_client::internal::protocol::spans::{KeySpan, Position};
+use flotilla_kv::database::TenantId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -65,6 +69,10 @@ pub struct Contents {
     /// moment is in milliseconds since 1970, and precedes the backup's own time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before_flush_from_ms: Option<u64>,
+    /// The tenants, including the default one. The list is empty if the cluster has never used tenants, or if the
+    /// backup covers only one database.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tenants: Vec<BackupTenant>,
 }
 
 /// Keys that a backup has left out, because a restore or an import was loading them.
@@ -100,6 +108,14 @@ impl LeftOut {
     /// Returns `true` if the fence belongs to an import into whole databases.
     pub(crate) fn is_of_databases(&self) -> bool {
         matches!(self.purpose(), Purpose::Import { .. })
+    }
+
+    /// Returns `true` if all fenced keys belong to one tenant other than the default one.
+    fn is_of_one_tenant(&self) -> bool {
+        let tenant = TenantId::of(&self.span.start);
+        let ends_within =
+            |(_, end): &(Bytes, Option<Bytes>)| self.span.end.is_some() && self.span.end <= *end;
+        !tenant.is_default() && tenant.spans().iter().all(ends_within)
     }
 
     /// Returns the backup that was being restored, or `None` for the fence of an import.
@@ -163,9 +179,11 @@ impl Manifest {
     /// Returns `true` if the backup has all keys that clients could use at its time.
     ///
     /// An import into whole databases has found them empty or deletes their keys at once, and may
-    /// follow its source for weeks, during which the other databases need backups that count.
+    /// follow its source for weeks, during which the other databases need backups that count. The
+    /// other tenants need them too while one tenant is being restored.
     pub fn has_keys_in_use(&self) -> bool {
-        let is_unused = |part: &LeftOut| part.began_empty() || part.is_of_databases();
+        let is_unused =
+            |part: &LeftOut| part.began_empty() || part.is_of_databases() || part.is_of_one_tenant();
         self.contents.left_out.iter().all(is_unused)
     }
 
@@ -176,7 +194,9 @@ impl Manifest {
 
     /// Encodes the manifest with its checksum.
     pub fn encode(&self) -> Bytes {
-        let format = if self.lacks_keys() {
+        let format = if !self.contents.tenants.is_empty() {
+            FORMAT_WITH_TENANTS
+        } else if self.lacks_keys() {
             FORMAT_LACKING_KEYS
         } else {
             FORMAT
@@ -220,7 +240,7 @@ impl Manifest {
         if sha256(body).as_bytes() != hash {
             return Err(DecodeError::damaged("it does not match its checksum"));
         }
-        let manifest: Manifest = json::decode(body, FORMAT_LACKING_KEYS)?;
+        let manifest: Manifest = json::decode(body, FORMAT_WITH_TENANTS)?;
         manifest.check().map_err(DecodeError::Damaged)?;
         Ok(manifest)
     }
@@ -232,6 +252,14 @@ impl Manifest {
         }
         if self.scope.database.is_none() && !self.scope.prefix.is_empty() {
             return Err("its scope has a prefix, but no database".to_owned());
+        }
+        let mut tenant_names = BTreeSet::new();
+        let mut tenant_ids = BTreeSet::new();
+        for BackupTenant { name, id, .. } in &self.contents.tenants {
+            let is_valid = *id <= TenantId::MAX && id.is_default() == (name == DEFAULT_TENANT);
+            if !is_valid || !tenant_names.insert(name) || !tenant_ids.insert(id) {
+                return Err(format!("the tenant {name:?} is invalid or repeated"));
+            }
         }
         let mut names = BTreeSet::from([Manifest::FILE]);
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);

@@ -13,6 +13,7 @@ pub mod legacy;
 mod manifest;
 mod purpose;
 pub(crate) mod record;
+mod tenant;
 
 pub use id::{BackupId, CLOCK_TOLERANCE_MS, FLUSH_LEAD_MS, format_time, is_future};
 pub use index::{Index, Part};
@@ -20,6 +21,7 @@ pub use manifest::{Contents, Counts, LeftOut, Manifest, Scope, StoredFile};
 pub(crate) use purpose::{Criterion, RestoreTarget};
 pub use purpose::{Purpose, RestoreIdentity};
 pub use record::{Key, Record, State};
+pub use tenant::{BackupTenant, DEFAULT_TENANT};
 
 use crate::error::{Error, ErrorKind};
 
@@ -28,6 +30,9 @@ pub const FORMAT: u32 = 1;
 /// The version of the manifest of a backup that lacks fenced keys. Release 0.1.2 must refuse such a backup,
 /// because it ignores `left_out`.
 const FORMAT_LACKING_KEYS: u32 = 2;
+/// The version of the manifest of a backup with tenants. Release 0.1.4 must refuse such a backup, because it would take
+/// their keys for those of one database.
+const FORMAT_WITH_TENANTS: u32 = 3;
 /// The end of the name of an encrypted file.
 pub(crate) const ENCRYPTED_SUFFIX: &str = ".age";
 

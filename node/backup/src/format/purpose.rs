@@ -36,6 +36,9 @@ pub struct RestoreIdentity {
     pub(crate) target: RestoreTarget,
     /// The label of the prefix in the backup, if it differs from the prefix in the target.
     pub(crate) source_prefix: Option<String>,
+    /// The name of the tenant in the backup, if it differs from the tenant in the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) source_tenant: Option<String>,
     /// Whether the restore replaces keys that the target had.
     pub(crate) replaces: bool,
     pub(crate) shifts_deadlines: bool,
@@ -58,6 +61,9 @@ pub(crate) struct RestoreTarget {
     /// The label of the prefix in that database, unless the prefix is empty. A prefix can have many kilobytes, so
     /// a short label identifies it.
     pub(crate) prefix: Option<String>,
+    /// The name of the tenant, if the operator has chosen one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tenant: Option<String>,
 }
 
 impl Purpose {

@@ -70,7 +70,7 @@ fn no_flipped_bit_yields_another_block() {
 
 #[test]
 fn a_newer_format_is_not_taken_for_damage() {
-    let newer = r#"{"format":3,"id":["of another shape"]}"#;
+    let newer = r#"{"format":4,"id":["of another shape"]}"#;
     let errors = [
         Manifest::decode(&Manifest::seal(newer)).unwrap_err(),
         Index::decode(newer.as_bytes()).unwrap_err(),

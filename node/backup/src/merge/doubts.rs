@@ -4,7 +4,6 @@ use super::{Choice, Mapping, Selection};
 use crate::format::{BackupId, LeftOut, format_time};
 use crate::target::now_ms;
 use crate::{Error, ErrorKind, Result};
-use flotilla_client::internal::protocol::spans::KeySpan;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -76,10 +75,7 @@ pub(crate) fn of_time(backup: &BackupId, choice: &Choice, now_ms: u64) -> Option
 
 /// Returns a doubt for each fence that has kept some of the keys of `mapping` out of the backup.
 fn of_fences(left_out: &[LeftOut], mapping: &Mapping) -> Vec<Doubt> {
-    let selected = match mapping {
-        Mapping::All => vec![KeySpan::ALL],
-        Mapping::Prefix { database, from, .. } => KeySpan::of_prefix(*database, from),
-    };
+    let selected = mapping.source().spans();
     let is_selected = |part: &&LeftOut| selected.iter().any(|span| span.overlap(&part.span).is_some());
     let doubt = |part @ LeftOut { fence, .. }: &LeftOut| Doubt {
         text: format!("the backup has left out keys that were being loaded at its time ({fence})"),
@@ -95,6 +91,7 @@ fn of_fences(left_out: &[LeftOut], mapping: &Mapping) -> Vec<Doubt> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use flotilla_client::internal::protocol::spans::KeySpan;
 
     #[test]
     fn the_doubt_grows_with_the_distance_from_the_requested_time() {

@@ -1,11 +1,13 @@
 //! Selects keys of a backup, and gives them the stored keys that they have in the target.
 
-use crate::cut::Scope;
-use crate::format::Part;
+use super::TenantMap;
+use crate::cut::{Scope, record_name};
+use crate::format::{BackupTenant, Part};
 use crate::target::Limits;
 use bytes::Bytes;
 use flotilla_client::internal::protocol::DATABASE_PREFIX;
 use flotilla_client::internal::protocol::spans::{KeySpan, stored_key};
+use flotilla_kv::database::{HIDDEN, TenantId};
 
 /// A database and a key. Records are sorted by this pair.
 pub(crate) type Name<'a> = (u16, &'a [u8]);
@@ -15,6 +17,8 @@ pub(crate) type Name<'a> = (u16, &'a [u8]);
 pub enum Mapping {
     /// All keys, under their own names.
     All,
+    /// All keys of some tenants.
+    Tenants(TenantMap),
     /// The keys of one database that start with a prefix.
     Prefix {
         /// The number of the database, in the backup and in the target.
@@ -30,7 +34,15 @@ impl From<Scope> for Mapping {
     /// Returns the mapping that takes the keys of `scope` under their own names.
     fn from(scope: Scope) -> Mapping {
         match scope {
-            Scope::All => Mapping::All,
+            Scope::All | Scope::BackedUp(_) => Mapping::All,
+            Scope::Tenants(ids) => {
+                let tenant = |id| BackupTenant {
+                    id,
+                    ..BackupTenant::default()
+                };
+                let tenants: Vec<BackupTenant> = ids.into_iter().map(tenant).collect();
+                Mapping::Tenants(TenantMap::new(tenants.iter().map(|tenant| (tenant, tenant.id))))
+            }
             Scope::Prefix { database, prefix } => Mapping::Prefix {
                 database,
                 from: prefix.clone(),
@@ -45,10 +57,46 @@ impl Mapping {
     pub fn target(&self) -> Scope {
         match self {
             Mapping::All => Scope::All,
+            Mapping::Tenants(map) => map.target(),
             Mapping::Prefix { database, to, .. } => Scope::Prefix {
                 database: *database,
                 prefix: to.clone(),
             },
+        }
+    }
+
+    /// Returns this choice of keys within `tenant` of a backup, whose keys get the ID `target`.
+    ///
+    /// # Panics
+    ///
+    /// Panics like [`TenantMap::new`].
+    #[must_use]
+    pub fn of_tenant(&self, tenant: &BackupTenant, target: TenantId) -> Mapping {
+        let Mapping::Prefix { database, from, to } = self else {
+            return Mapping::Tenants(TenantMap::new([(tenant, target)]));
+        };
+        let (_, from) = record_name(tenant.id.database(*database), from);
+        let (database, to) = record_name(target.database(*database), to);
+        Mapping::Prefix { database, from, to }
+    }
+
+    /// Returns the keys that the mapping covers in the backup.
+    pub(crate) fn source(&self) -> Scope {
+        match self {
+            Mapping::All => Scope::All,
+            Mapping::Tenants(map) => map.source(),
+            Mapping::Prefix { database, from, .. } => Scope::Prefix {
+                database: *database,
+                prefix: from.clone(),
+            },
+        }
+    }
+
+    /// Divides the target into spans within which the keys have the order of their records.
+    pub(crate) fn ordered_spans(&self) -> Vec<KeySpan> {
+        match self {
+            Mapping::Tenants(map) => map.ordered_spans(),
+            _ => self.target().spans(),
         }
     }
 
@@ -60,6 +108,7 @@ impl Mapping {
         };
         match self {
             Mapping::All => Some(covered.clone().into()),
+            Mapping::Tenants(_) => None,
             Mapping::Prefix { database: other, .. } if other != database => None,
             Mapping::Prefix { from, .. } if from.starts_with(prefix) => Some(self.clone()),
             Mapping::Prefix { from, to, .. } => Some(Mapping::Prefix {
@@ -74,6 +123,7 @@ impl Mapping {
     pub(crate) fn apply(&self, database: u16, key: &Bytes) -> Option<Bytes> {
         let renamed = match self {
             Mapping::All => key.clone(),
+            Mapping::Tenants(map) => return map.apply(Mapping::All.apply(database, key)?),
             Mapping::Prefix {
                 database: own, from, ..
             } if *own != database || !key.starts_with(from) => return None,
@@ -90,21 +140,28 @@ impl Mapping {
     /// Returns limits that suffice for all selected records of `part` under their new names.
     pub(crate) fn needs(&self, part: &Part) -> Limits {
         let (database, growth) = match self {
-            // The part holds only the libraries of functions.
-            Mapping::All if part.first.database == flotilla_kv::database::HIDDEN => return Limits::default(),
-            Mapping::All => (part.last.database, 0),
+            Mapping::All | Mapping::Tenants(_) => (part.last.database, 0),
             Mapping::Prefix { database, from, to } => (*database, to.len().saturating_sub(from.len())),
         };
         Limits {
             key_bytes: part.key_bytes_max.saturating_add(growth as u64),
             value_bytes: part.value_bytes_max,
-            databases: u64::from(database) + 1,
+            // The last database holds only functions and tenants, to which `resp.databases` does not apply.
+            databases: if database == HIDDEN {
+                0
+            } else {
+                u64::from(database) + 1
+            },
         }
     }
 
     /// Returns the spans of the target into which the selected records from `first` to `last` fall. Each lies
-    /// within one of the target's [`Scope::spans`].
+    /// within one of the [`Mapping::ordered_spans`].
     pub(crate) fn spans_of(&self, first: Name<'_>, last: Name<'_>) -> Vec<KeySpan> {
+        if let Mapping::Tenants(map) = self {
+            let extents = Mapping::All.spans_of(first, last);
+            return extents.iter().flat_map(|extent| map.spans_of(extent)).collect();
+        }
         let spans = self.target().spans();
         let clipped = spans
             .iter()
@@ -116,7 +173,7 @@ impl Mapping {
     /// either only keys of database 0 or none of them, so the stored order within it is the order of records.
     fn span_within(&self, bounds: &KeySpan, first: Name<'_>, last: Name<'_>) -> Option<KeySpan> {
         let least = match self {
-            Mapping::All => (u16::from(bounds.start == DATABASE_PREFIX), &[][..]),
+            Mapping::All | Mapping::Tenants(_) => (u16::from(bounds.start == DATABASE_PREFIX), &[][..]),
             Mapping::Prefix { database, from, .. } => (*database, &from[..]),
         };
         let stored = |(database, key): Name<'_>| {

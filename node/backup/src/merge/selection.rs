@@ -2,7 +2,7 @@
 
 use super::Mapping;
 use crate::cut::Scope;
-use crate::format::{BackupId, Manifest};
+use crate::format::{BackupId, BackupTenant, DEFAULT_TENANT, Manifest};
 use crate::{Error, ErrorKind, Identity, Repository, Result};
 use chrono::DateTime;
 
@@ -80,6 +80,56 @@ impl Selection {
             backup: manifest.id,
             mapping,
         })
+    }
+
+    /// Returns the tenants of the backup. The list is empty if it has only keys of the default tenant.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the manifest cannot be read.
+    pub async fn tenants(&self) -> Result<Vec<BackupTenant>> {
+        Ok(self.repository.manifest(&self.backup).await?.contents.tenants)
+    }
+
+    /// Selects the backup that precedes a flush of `tenant` instead, if `choice` names the moment before one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the repository cannot be read.
+    pub async fn prefer_flush_of(&mut self, tenant: &str, choice: &Choice) -> Result<()> {
+        if let Choice::At(time_ms) = choice
+            && let Some(id) = self.repository.before_flush_of(tenant, *time_ms).await?
+        {
+            self.backup = id;
+        }
+        Ok(())
+    }
+
+    /// Returns the backup's tenant with this `name`.
+    ///
+    /// # Errors
+    ///
+    /// Fails with `NotFound` if the backup lacks the tenant, or lacks its keys because it was a cache.
+    pub async fn tenant(&self, name: &str) -> Result<BackupTenant> {
+        let backup = &self.backup;
+        let found = self
+            .tenants()
+            .await?
+            .into_iter()
+            .find(|tenant| tenant.name == name);
+        let (message, hint) = match found {
+            None if name == DEFAULT_TENANT => return Ok(BackupTenant::only()),
+            Some(tenant) if !tenant.is_cache => return Ok(tenant),
+            Some(_) => (
+                format!("backup {backup} has no keys of the tenant {name}, because it was a cache"),
+                "choose another tenant with --tenant, or a backup from before it became a cache with --at",
+            ),
+            None => (
+                format!("backup {backup} has no tenant {name}"),
+                "check the name, or choose a backup from a time at which the tenant existed with --at",
+            ),
+        };
+        Err(Error::new(ErrorKind::NotFound, message).with_hint(hint))
     }
 }
 

@@ -194,6 +194,34 @@ impl Repository {
         }
     }
 
+    /// Returns the first backup with the state of `tenant` just before a flush that closely follows `time_ms`.
+    ///
+    /// Such a backup has the time of its other tenants, which is much later if `backup follow` was not running.
+    pub(crate) async fn before_flush_of(&self, tenant: &str, time_ms: u64) -> Result<Option<BackupId>> {
+        let lead_end_ms = time_ms.saturating_add(FLUSH_LEAD_MS);
+        for id in self.ids().await? {
+            if id.is_full() || id.time_ms() < time_ms {
+                continue;
+            }
+            let Some(manifest) = self.readable_manifest(&id).await? else {
+                continue;
+            };
+            let found = manifest
+                .contents
+                .tenants
+                .iter()
+                .find(|other| other.name == tenant);
+            let flush_ms = found.and_then(|found| found.before_flush_at_ms);
+            if flush_ms.is_some_and(|flush_ms| (time_ms..=lead_end_ms).contains(&flush_ms)) {
+                return Ok(Some(id));
+            }
+            if flush_ms.unwrap_or(id.time_ms()) > lead_end_ms {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns the manifests that a restore of backup `id` needs: the full backup first, and `id` last.
     ///
     /// # Errors

@@ -28,13 +28,13 @@ pub enum AbortEffect {
 }
 
 impl Abort {
-    /// Finds the restore into the target of `mapping`.
+    /// Finds the restore into the target of `mapping`, for which the operator may have named a `tenant`.
     ///
     /// # Errors
     ///
     /// Fails if there is no such restore, or if a range does not respond.
-    pub async fn find(cluster: &Cluster, mapping: &Mapping) -> Result<Abort, Error> {
-        let target = name::target_of(mapping);
+    pub async fn find(cluster: &Cluster, mapping: &Mapping, tenant: Option<&str>) -> Result<Abort, Error> {
+        let target = name::target_of(mapping, tenant);
         let fences = Fences::read(cluster, &mapping.target().spans(), &target).await?;
         let missing = format!("there is no restore into {target}");
         match (fences.own, fences.foreign) {
@@ -46,7 +46,7 @@ impl Abort {
                 format!("{missing}, but one of {}", other.name),
             )
             .with_hint(
-                "nothing was changed; to abort that restore, name its target with --prefix and --database",
+                "nothing was changed; to abort that restore, name its target with --tenant, --prefix and --database",
             )),
         }
     }

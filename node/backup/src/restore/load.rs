@@ -7,7 +7,8 @@ use crate::pieces::{self, LOAD_MEMBERS_MAX};
 use crate::target::{Limits, Routes};
 use crate::{Progress, RateLimit, Result};
 use flotilla_client::internal::protocol::collections::{Piece, PieceTotals};
-use flotilla_client::internal::protocol::spans::{KeySpan, Record, split_stored_key};
+use flotilla_client::internal::protocol::spans::{KeySpan, Record};
+use flotilla_kv::database;
 use flotilla_kv::head::with_shifted_fields;
 use futures_util::future::Either;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -95,7 +96,7 @@ fn tally_of(record: &Record) -> Tally {
     Tally {
         keys: u64::from(!record.is_continuation()),
         bytes: pieces::size(
-            split_stored_key(&record.key).1,
+            database::split(&record.key).1,
             &record.value,
             record.collection.as_ref(),
         ),
@@ -219,9 +220,14 @@ pub(super) async fn survey(
                 space += disk_bytes(&batch.records);
             }
             for record in &batch.records {
-                let (database, key) = split_stored_key(&record.key);
+                let (id, key) = database::split(&record.key);
                 let piece = record.collection.as_ref();
-                needed = needed.max(Limits::needed_by(database, key, &record.value, piece));
+                let mut own = Limits::needed_by(id.number(), key, &record.value, piece);
+                if !id.tenant().is_default() {
+                    // The number of a tenant's databases is not an option.
+                    own.databases = 0;
+                }
+                needed = needed.max(own);
             }
         }
         Result::Ok((tally, needed, space))

@@ -3,19 +3,34 @@
 //! The description is the name of the restore's fence. An example is `backup ID into prefix "old:" of database 0,
 //! from prefix "cart:", replacing`. `format/legacy.rs` parses it, so its words must stay.
 
-use crate::format::{Criterion, RestoreIdentity, RestoreTarget, format_time};
+use crate::format::{Criterion, DEFAULT_TENANT, RestoreIdentity, RestoreTarget, format_time};
 use crate::merge::Mapping;
 use aws_lc_rs::digest::{SHA256, digest};
+use flotilla_client::internal::protocol::spans::stored_key;
+use flotilla_kv::database;
 use std::fmt;
 
 /// The number of characters of a prefix that a label shows. It keeps the name within the limit of 256 bytes.
 const PREFIX_CHARS_MAX: usize = 40;
+
+/// The greatest length of a fence's name, in bytes.
+const NAME_BYTES_MAX: usize = 256;
+
+/// Returns the name of the fence. With long names of tenants it lacks its end, which the fence's purpose still has.
+pub(super) fn of(identity: &RestoreIdentity) -> String {
+    let mut name = identity.to_string();
+    name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
+    name
+}
 
 impl fmt::Display for RestoreIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "backup {} into {}", self.backup, self.target)?;
         if let Some(prefix) = &self.source_prefix {
             write!(f, ", from prefix {prefix}")?;
+        }
+        if let Some(tenant) = &self.source_tenant {
+            write!(f, ", from tenant {tenant}")?;
         }
         if self.replaces {
             f.write_str(", replacing")?;
@@ -37,27 +52,46 @@ impl fmt::Display for RestoreTarget {
             (None, _) => f.write_str("all databases"),
             (Some(database), None) => write!(f, "database {database}"),
             (Some(database), Some(prefix)) => write!(f, "prefix {prefix} of database {database}"),
-        }
+        }?;
+        self.tenant
+            .iter()
+            .try_for_each(|tenant| write!(f, " of tenant {tenant}"))
     }
 }
 
-/// Returns the keys that `mapping` covers in the target.
-pub(super) fn target_of(mapping: &Mapping) -> RestoreTarget {
-    match mapping {
-        Mapping::All => RestoreTarget::default(),
-        Mapping::Prefix { database, to, .. } => RestoreTarget {
-            database: Some(*database),
-            prefix: (!to.is_empty()).then(|| label(to)),
-        },
+/// Returns the keys that `mapping` covers in the target, where the operator may have chosen a `tenant`.
+pub(super) fn target_of(mapping: &Mapping, tenant: Option<&str>) -> RestoreTarget {
+    let tenant = tenant.map(str::to_owned);
+    let Mapping::Prefix { database, to, .. } = mapping else {
+        return RestoreTarget {
+            tenant,
+            ..RestoreTarget::default()
+        };
+    };
+    let (number, prefix) = within_tenant(*database, to);
+    RestoreTarget {
+        database: Some(number),
+        prefix: (!prefix.is_empty()).then(|| label(&prefix)),
+        // A prefix belongs to the default tenant whether or not the operator has named it.
+        tenant: tenant.filter(|name| name != DEFAULT_TENANT),
     }
+}
+
+/// Returns a mapping's `database` and `prefix` as the clients of their tenant know them.
+fn within_tenant(database: u16, prefix: &[u8]) -> (u16, Vec<u8>) {
+    let stored = stored_key(database, prefix);
+    let (id, prefix) = database::split(&stored);
+    (id.number(), prefix.to_vec())
 }
 
 /// Returns the label of the prefix in the backup, if `mapping` renames the keys.
 pub(super) fn source_prefix_of(mapping: &Mapping) -> Option<String> {
-    match mapping {
-        Mapping::Prefix { from, to, .. } if from != to => Some(label(from)),
-        _ => None,
-    }
+    let Mapping::Prefix { database, from, to } = mapping else {
+        return None;
+    };
+    let (_, from) = within_tenant(*database, from);
+    let (_, to) = within_tenant(*database, to);
+    (from != to).then(|| label(&from))
 }
 
 /// Quotes a prefix in ASCII. A long one is shortened, and gets a hash that keeps it distinct.
@@ -81,7 +115,8 @@ mod tests {
         let mapping = Mapping::Prefix { database, from, to };
         RestoreIdentity {
             backup: "20261226T140200.000Z-full-5f3a9c01".parse().unwrap(),
-            target: target_of(&mapping),
+            target: target_of(&mapping, None),
+            source_tenant: None,
             source_prefix: source_prefix_of(&mapping),
             replaces,
             shifts_deadlines: true,
@@ -102,7 +137,7 @@ mod tests {
              replacing, shifting deadlines, chosen for 2026-12-26T15:00:00.000Z"
         );
         assert_eq!(name(1, b"", b"", false).target.to_string(), "database 1");
-        assert_eq!(target_of(&Mapping::All).to_string(), "all databases");
+        assert_eq!(target_of(&Mapping::All, None).to_string(), "all databases");
     }
 
     #[test]

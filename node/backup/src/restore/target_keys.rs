@@ -1,12 +1,16 @@
 //! Looks for keys in the target of a restore, and splits a target that has none.
 
-use crate::cut::{Cluster, Scope};
+use crate::cut::{Cluster, Scope, wrong_response};
 use crate::merge::Section;
+use crate::pieces;
 use crate::target::Limits;
 use bytes::Bytes;
 use flotilla_client::internal::protocol::SplitOrder;
-use flotilla_client::internal::protocol::spans::split_stored_key;
+use flotilla_client::internal::protocol::spans::{KeySpan, SpanRequest, SpanResponse, stored_key};
 use flotilla_client::{Client, SpanError};
+use flotilla_kv::Span;
+use flotilla_kv::database::{self, HIDDEN, TenantId};
+use flotilla_kv::spans::protocol::{Body, Read, Reply};
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use std::collections::BTreeSet;
 
@@ -15,17 +19,31 @@ const DATABASES_AT_ONCE: usize = 16;
 /// The number of borders in one request to split, which must complete within the timeout of a request.
 const BORDERS_AT_ONCE: usize = 32;
 
-/// Returns the first key of `target` with its database, or `None` if none is visible to clients.
+/// Returns the first stored key of `target`, or `None` if none is visible to clients.
 ///
 /// This allows a refusal before any write, with an example. The fence repeats the check atomically.
 pub(super) async fn first(
     cluster: &Cluster,
     target: &Scope,
     limits: Limits,
-) -> Result<Option<(u16, Bytes)>, SpanError> {
+) -> Result<Option<Bytes>, SpanError> {
+    for span in target.spans() {
+        let (start, end) = database::tenants();
+        if !matches!(target, Scope::All)
+            && let Some(of_tenants) = span.overlap(&KeySpan {
+                start,
+                end: Some(end),
+            })
+            && let Some(key) = first_stored(cluster, of_tenants).await?
+        {
+            return Ok(Some(key));
+        }
+    }
     let (databases, prefix) = match target {
-        Scope::All => (0..=u16::MAX, &[][..]),
+        Scope::Tenants(tenants) if !tenants.contains(&TenantId::DEFAULT) => return Ok(None),
+        Scope::Prefix { database: HIDDEN, .. } => return Ok(None),
         Scope::Prefix { database, prefix } => (*database..=*database, &prefix[..]),
+        Scope::All | Scope::BackedUp(_) | Scope::Tenants(_) => (0..=u16::MAX, &[][..]),
     };
     let is_possible =
         |database: &u16| u64::from(*database) < limits.databases && prefix.len() as u64 <= limits.key_bytes;
@@ -33,10 +51,42 @@ pub(super) async fn first(
         let key = cluster.retry(None, |client| {
             first_with_prefix(client.with_database(database), prefix)
         });
-        Ok(key.await?.map(|key| (database, key)))
+        Ok(key.await?.map(|key| stored_key(database, &key)))
     });
     let mut found = scans.buffered(DATABASES_AT_ONCE).try_filter_map(future::ok);
     found.try_next().await
+}
+
+/// Returns the first key of `span`, which may have expired. A scan would see only the client's own tenant.
+async fn first_stored(cluster: &Cluster, span: KeySpan) -> Result<Option<Bytes>, SpanError> {
+    let mut rest = Some(span);
+    while let Some(span) = rest {
+        let wanted = Span {
+            start: &span.start,
+            end: span.end.as_deref(),
+        };
+        let request = SpanRequest::ReadRows(Read::Keys(wanted.into()).encode());
+        let SpanResponse::Rows(reply) = cluster.call(None, &request).await? else {
+            return Err(wrong_response());
+        };
+        let Some(Reply {
+            end,
+            body: Body::Keys(keys),
+        }) = Reply::decode(&reply)
+        else {
+            return Err(wrong_response());
+        };
+        if let Some((key, _)) = keys.first() {
+            // Another share of the same restore may have raised the fence and loaded the key meanwhile.
+            let is_fenced = !cluster
+                .fences(&pieces::span_of(&reply.slice_ref(key.0), key.0))
+                .await?
+                .is_empty();
+            return Ok((!is_fenced).then(|| reply.slice_ref(key.0)));
+        }
+        rest = span.after(end.map(|end| Bytes::copy_from_slice(end.0)));
+    }
+    Ok(None)
 }
 
 async fn first_with_prefix(client: Client, prefix: &[u8]) -> Result<Option<Bytes>, SpanError> {
@@ -106,7 +156,7 @@ fn borders(sections: &[(&[u8], u64)], split_bytes: u64) -> Vec<Vec<u8>> {
 /// Returns the last stored key up to `stored` at which a range may start. Keys with the same `{tag}` must stay in one
 /// range, so that is the tag if the key has one.
 fn border(stored: &[u8]) -> &[u8] {
-    let (_, key) = split_stored_key(stored);
+    let (_, key) = database::split(stored);
     match key.iter().position(|byte| *byte == b'}') {
         Some(close @ 2..) if key[0] == b'{' => &stored[..=stored.len() - key.len() + close],
         _ => stored,

@@ -23,11 +23,12 @@ type Queue = Arc<Mutex<std::vec::IntoIter<Pages>>>;
 /// Writes the parts and the index of `share` into the folder of backup `id`. Their names start with the number of
 /// the share, followed by a dash or a dot.
 pub(crate) async fn copy_share(job: &Job, cut: &PinnedCut, id: &BackupId, share: Share) -> Result<Contents> {
-    let users = if share.is_first() {
-        job.read_users().await?
-    } else {
-        None
-    };
+    let mut users = None;
+    let mut tenants = Vec::new();
+    if share.is_first() {
+        users = job.read_users().await?;
+        tenants = job.read_tenants().await?;
+    }
     let all = slices(cut.cut(), &job.scope.spans(), STREAMS * u64::from(share.count));
     let own: Vec<Slice> = share.select(all).collect();
     job.progress.reset();
@@ -49,6 +50,7 @@ pub(crate) async fn copy_share(job: &Job, cut: &PinnedCut, id: &BackupId, share:
         .await?;
     if share.is_first() {
         contents.left_out = cut.left_out().to_vec();
+        contents.tenants = tenants;
     }
     Ok(contents)
 }

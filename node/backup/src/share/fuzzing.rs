@@ -48,6 +48,7 @@ pub fn coordination_seeds() -> Vec<Vec<u8>> {
             source: "all keys of cluster 1".to_owned(),
             shares: 2,
             recipients: vec!["age1".to_owned()],
+            keys: String::new(),
         },
     };
     vec![

@@ -169,6 +169,8 @@ fn check_settings(first: &Settings, own: &Settings) -> Result<()> {
             "has the recipients {:?}, but this one {:?}",
             first.recipients, own.recipients
         )
+    } else if first.keys != own.keys {
+        "has started before or after a change of the tenants, so all shares must start again".to_owned()
     } else if first.version != own.version {
         format!("runs Flotilla {}, but this one {}", first.version, own.version)
     } else {

@@ -12,7 +12,7 @@ use clap::Args;
 use flotilla_backup::create::create;
 use flotilla_backup::format::Manifest;
 use flotilla_backup::share::Share;
-use flotilla_backup::{Encryption, Error, ErrorKind, Job, Progress, RateLimit, Stop};
+use flotilla_backup::{Encryption, Error, ErrorKind, Job, Progress, RateLimit, Roster, Stop};
 use flotilla_client::Client;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_config::options::values;
@@ -70,6 +70,7 @@ impl JobArguments {
             encryption: Encryption::new(&self.recipient).await.map_err(backup_failure)?,
             cluster: connect_cluster(connection).await?,
             users: self.users.then_some(|client| Box::pin(read_users(client))),
+            tenants: |client| Box::pin(read_tenants(client)),
             rate: RateLimit::new(self.rate),
             progress: Progress::default(),
             stop: Stop::default(),
@@ -85,16 +86,25 @@ impl JobArguments {
 
 /// Returns the cluster's users for the index of a backup.
 async fn read_users(client: Client) -> Result<String, Error> {
-    let (text, _) = user::export_text(&client).await.map_err(|failure| {
-        let kind = match failure.code {
-            Code::Denied => ErrorKind::Denied,
-            code if code.is_retryable() => ErrorKind::Unavailable,
-            _ => ErrorKind::Failed,
-        };
-        let error = Error::new(kind, failure.message).context("cannot read the users");
-        failure.hint.into_iter().fold(error, Error::with_hint)
-    })?;
+    let exported = user::export_text(&client).await;
+    let (text, _) = exported.map_err(|failure| backup_error(failure).context("cannot read the users"))?;
     Ok(text)
+}
+
+/// Returns the cluster's tenants for the scope and the manifest of a backup.
+async fn read_tenants(client: Client) -> Result<Roster, Error> {
+    let roster = bulk::tenants::roster(&client).await;
+    roster.map_err(|failure| backup_error(failure).context("cannot read the tenants"))
+}
+
+fn backup_error(failure: Failure) -> Error {
+    let kind = match failure.code {
+        Code::Denied => ErrorKind::Denied,
+        code if code.is_retryable() => ErrorKind::Unavailable,
+        _ => ErrorKind::Failed,
+    };
+    let error = Error::new(kind, failure.message);
+    failure.hint.into_iter().fold(error, Error::with_hint)
 }
 
 /// Runs `work` to its end. The first SIGINT or SIGTERM triggers `stop`, and a second one cancels the clean-up.

@@ -1,7 +1,8 @@
 //! The arguments of `flotilla import`, and the inputs that they name.
 
 use crate::backup::backup_failure;
-use crate::bulk::limits;
+use crate::bulk::tenants::TenantArguments;
+use crate::bulk::{check_database, limits};
 use crate::connect::ConnectArguments;
 use clap::{Args, Subcommand};
 use flotilla_backup::cut::Cluster;
@@ -123,6 +124,8 @@ pub(super) struct FollowerArguments {
     #[arg(long, value_name = "DIR", help_heading = FOLLOWING)]
     pub(super) spool: Option<PathBuf>,
     #[command(flatten)]
+    pub(super) tenant: TenantArguments,
+    #[command(flatten)]
     pub(super) connection: ConnectArguments,
 }
 
@@ -146,6 +149,8 @@ pub(super) struct VerifyArguments {
     /// Compare the values and deadlines of all keys, and not only of a sample.
     #[arg(long)]
     pub(super) all: bool,
+    #[command(flatten)]
+    pub(super) tenant: TenantArguments,
     #[command(flatten)]
     pub(super) input: InputArguments,
     #[command(flatten)]
@@ -179,10 +184,12 @@ impl InputArguments {
         source: Option<&Source>,
         spool: Option<Spool>,
     ) -> Result<Settings, Failure> {
+        check_database(cluster.tenant(), self.database)?;
         let only = self.source_database(source, spool)?;
         let is_named = self.source_database.is_some() || source.and_then(Source::database).is_some();
         Ok(Settings {
             limits: limits(cluster).await?,
+            tenant: cluster.tenant(),
             clock: ClusterClock::read(cluster).await.map_err(backup_failure)?,
             databases: only.zip(self.database.or(only)),
             sole_target: self.database.filter(|_| !is_named),
@@ -219,6 +226,11 @@ impl InputArguments {
 }
 
 impl FollowerArguments {
+    /// Connects to the cluster for the chosen tenant.
+    pub(super) async fn connect(&self) -> Result<Cluster, Failure> {
+        self.tenant.connect(&self.connection).await
+    }
+
     /// Returns the spool that `--spool` names, or the default one.
     pub(super) fn spool(&self) -> Spool {
         Spool(self.spool.clone().unwrap_or_else(|| DEFAULT_SPOOL.into()))
@@ -275,7 +287,7 @@ impl ImportOptions {
         let mut settings = self.input.settings(cluster, source, spool).await?;
         settings.replaces = self.replace;
         if self.replace && !self.yes && !self.dry_run {
-            crate::restore::confirm(&settings.scope())?;
+            crate::restore::confirm(&settings.scope(), self.follower.tenant.tenant.as_deref())?;
         }
         Ok(settings)
     }

@@ -12,7 +12,7 @@ use flotilla_backup::cut::Cluster;
 use flotilla_backup::target::Limits;
 use flotilla_config::exit::{Code, Failure};
 use flotilla_gateway::{RespOptions, Translator};
-use flotilla_kv::feature_level::CURRENT_LEVEL;
+use flotilla_kv::feature_level::{ATOMIC_LEVEL, CURRENT_LEVEL};
 use flotilla_migrate::follower::{
     Follower, FollowerOptions, LATE_WRITES_TIME, LateWrites, Phase, Spool, Translation,
 };
@@ -53,7 +53,7 @@ pub(super) async fn run(
     format: Format,
 ) -> Result<String, Failure> {
     let spool = arguments.follower.spool();
-    let cluster = connect_cluster(&arguments.follower.connection).await?;
+    let cluster = arguments.follower.connect().await?;
     let settings = arguments.settings(&cluster, Some(&source)).await?;
     let mut follower = import(cluster, settings, Some(source), spool.clone(), format).await?;
     let mut late = LateWrites::default();
@@ -95,7 +95,12 @@ async fn import(
         warn_of_each(&left_behind(&survey(source, &settings, format)?), LEFT_BEHIND);
     }
     let has_source = source.is_some();
-    let level = crate::upgrade::usable_level(&cluster.client()).await?;
+    // A tenant's own user may not ask for the level, but a tenant exists only from this one on.
+    let level = if settings.tenant.is_default() {
+        crate::upgrade::usable_level(&cluster.client()).await?
+    } else {
+        ATOMIC_LEVEL
+    };
     let translate = translation(cluster.clone(), settings.limits, level);
     let options = FollowerOptions {
         cluster,
@@ -155,7 +160,8 @@ fn translation(cluster: Cluster, limits: Limits, mut level: u16) -> Translation 
         value_bytes_max: limits.value_bytes as usize,
         ..RespOptions::default()
     };
-    let mut translator = Translator::new(options(), level);
+    let tenant = cluster.tenant();
+    let mut translator = Translator::new(options(), level).for_tenant(tenant);
     Box::new(move |database, words| {
         let outcome = translator.translate(database, words);
         if outcome.is_ok() || level >= CURRENT_LEVEL {
@@ -165,7 +171,7 @@ fn translation(cluster: Cluster, limits: Limits, mut level: u16) -> Translation 
         match Handle::current().block_on(crate::upgrade::usable_level(&cluster.client())) {
             Ok(reached) if reached > level => {
                 level = reached;
-                translator = Translator::new(options(), level);
+                translator = Translator::new(options(), level).for_tenant(tenant);
                 translator.translate(database, words)
             }
             _ => outcome,
@@ -179,11 +185,10 @@ async fn find_spool(arguments: &FollowerArguments) -> Result<Spool, Failure> {
     if arguments.spool.is_some() {
         return Ok(spool);
     }
-    match Spool::find(&connect_cluster(&arguments.connection).await?)
-        .await
-        .map_err(backup_failure)
-    {
-        Err(failure) if failure.code == Code::NotFound && spool.exists() => Ok(spool),
+    let cluster = arguments.connect().await?;
+    let has_tenant = arguments.tenant.tenant.is_none() || spool.tenant() == Ok(cluster.tenant());
+    match Spool::find(&cluster).await.map_err(backup_failure) {
+        Err(failure) if failure.code == Code::NotFound && spool.exists() && has_tenant => Ok(spool),
         outcome => outcome,
     }
 }
@@ -196,7 +201,10 @@ pub(super) async fn finish(arguments: &FinishArguments, format: Format) -> Resul
     let spool = find_spool(&arguments.follower).await?;
     let progress = Progress::default();
     if arguments.force && spool.status().map_err(backup_failure)?.checkpoint.phase != Phase::Finished {
-        let cluster = connect_cluster(&arguments.follower.connection).await?;
+        let tenant = spool.tenant().map_err(backup_failure)?;
+        let cluster = connect_cluster(&arguments.follower.connection)
+            .await?
+            .with_tenant(tenant);
         let settings = arguments.settings(&cluster).await?;
         import(cluster, settings, None, spool.clone(), format).await?;
     } else {

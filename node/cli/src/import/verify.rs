@@ -2,7 +2,7 @@
 
 use super::arguments::VerifyArguments;
 use crate::backup::{backup_failure, with_progress};
-use crate::bulk::connect_cluster;
+
 use crate::layout::Layout;
 use crate::layout::Part::{Each, Line};
 use crate::output::Format;
@@ -27,7 +27,7 @@ const DATABASE: &str =
 /// Compares the cluster with the Redis, and returns the report. Fails if they differ.
 pub(super) async fn run(options: &VerifyArguments, format: Format) -> Result<String, Failure> {
     let source = options.input.source(&options.url)?;
-    let cluster = connect_cluster(&options.connection).await?;
+    let cluster = options.tenant.connect(&options.connection).await?;
     let settings = options.input.settings(&cluster, Some(&source), None).await?;
     let depth = if options.all { Depth::All } else { Depth::Sample };
     let progress = Progress::default();

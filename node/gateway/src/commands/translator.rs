@@ -10,6 +10,7 @@ use crate::login::Login;
 use crate::node::{Node, RespOptions};
 use crate::protocol::reply::Refused;
 use bytes::{Bytes, BytesMut};
+use flotilla_kv::database::TenantId;
 use flotilla_range::view::RangeRoute;
 use flotilla_router::service::{Request, Service};
 use multiraft::{GroupId, Outcome, Refusal, Ticket};
@@ -36,6 +37,15 @@ impl Translator {
         let mut session = SessionState::new(Login::new(node.clone(), client.clone(), None), client);
         session.login.refresh();
         Translator { node, session }
+    }
+
+    /// Returns this translator for the keys of `tenant`.
+    #[must_use]
+    pub fn for_tenant(mut self, tenant: TenantId) -> Translator {
+        if !tenant.is_default() {
+            self.node = self.node.detached(tenant);
+        }
+        self
     }
 
     /// Returns `true` if the gateway has the command `name`, such as `get` or `client|list`.
@@ -74,7 +84,12 @@ impl Translator {
         } else if !spec.takes(arguments.len()) {
             return Err(wrong_arity(spec.name));
         }
-        let beyond = || format!("ERR database {database} is beyond the option resp.databases");
+        let limit = if self.node.tenant.is_default() {
+            "the option resp.databases"
+        } else {
+            "the 16 of a tenant"
+        };
+        let beyond = || format!("ERR database {database} is beyond {limit}");
         self.session.database = self.node.database(database).ok_or_else(beyond)?;
         let mut out = BytesMut::new();
         let mut call = command.call(&self.node, &mut self.session, &mut out);

@@ -163,6 +163,10 @@ impl Checks<'_> {
                     self.stored_pair(change.key.0, None).and(self.head(new.head.0))
                 }
                 kv::Content::Staged { head, .. } => self.head(head.0),
+                // A tenant's own user may send rows, and its command line cannot ask for the limits.
+                kv::Content::String(value) if !kv::database::TenantId::of(change.key.0).is_default() => {
+                    self.stored_pair(change.key.0, Some(Slice(value.0)))
+                }
                 kv::Content::Deleted | kv::Content::String(_) => Ok(()),
             }),
             _ => Ok(()),

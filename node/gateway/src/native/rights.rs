@@ -4,6 +4,8 @@
 //! `keys.rs` or the Redis gateway checks each of its keys. The `match` on `Request` has no default arm, and an
 //! unknown `Action` or `SpanRequest` needs an admin, so a new request is never open by accident.
 
+pub(super) mod tenant;
+
 use super::session::Principal;
 use super::spans::fence_name_without_key;
 use flotilla_access::{CommandId, EventKind, Right, Rights, User};
@@ -23,6 +25,8 @@ pub(super) enum Need<'r> {
     Commands,
     /// The right, or else rules that permit reading all keys of these spans.
     Spans(Right, Vec<&'r KeySpan>),
+    /// The right for the action that an error names, or else a user of a tenant that [`tenant::permits`] the request.
+    InTenant(Right, &'static str, &'r SpanRequest),
 }
 
 impl Need<'_> {
@@ -46,7 +50,13 @@ impl Need<'_> {
     pub(super) fn check(&self, principal: &Principal, envelope: &Envelope<'_>) -> Result<(), Rejection> {
         match self {
             Need::Right(right, action) => principal.require(*right, action),
-            Need::Spans(right, _) if principal.has(*right) => Ok(()),
+            Need::InTenant(right, action, _) if principal.tenant().is_default() => principal.require(*right, action),
+Need::InTenant(_, action, request) => match principal.limited_user(action)? {
+Some(user) if tenant::permits(user, request) => Ok(()),
+_ => Err(principal.deny(action, &format!("may {action} only in its own tenant, and only if its rules cover all keys and databases"))),
+},
+Need::Spans(right, _) if principal.has(*right) => Ok(()),
+Need::Spans(..) if is_permitted_in_tenant(principal, &envelope.action) => Ok(()),
             Need::Spans(right, spans) => match principal.limited_user("watch keys")? {
                 Some(user) if !spans.iter().all(|span| may_read_all(user, span)) => Err(principal.deny(
                     "watch keys",
@@ -71,6 +81,17 @@ impl Need<'_> {
             }
         }
     }
+}
+
+fn is_permitted_in_tenant(principal: &Principal, action: &Action<'_>) -> bool {
+    let Action::Span(request) = action else {
+        return false;
+    };
+    // A refused client counts for the default tenant, so this records no second denial.
+    !principal.tenant().is_default()
+        && principal
+            .key_user()
+            .is_ok_and(|user| tenant::permits(user, request))
 }
 
 fn of_request<'r>(request: &Request<'_>) -> Need<'r> {
@@ -142,8 +163,10 @@ fn of_span(request: &SpanRequest) -> Need<'_> {
         | SpanRequest::CutAround { .. }
         | SpanRequest::KeepCut(_)
         | SpanRequest::ReadCut { .. }
-        | SpanRequest::ReleaseCut(_) => Need::Right(Right::Snapshot, "read a snapshot of the keys"),
-        _ => Need::Right(Right::Administer, "restore keys"),
+        | SpanRequest::ReleaseCut(_) => {
+            Need::InTenant(Right::Snapshot, "read a snapshot of the keys", request)
+        }
+        _ => Need::InTenant(Right::Administer, "restore keys", request),
     }
 }
 

@@ -266,6 +266,7 @@ impl Principal {
                 user.role
             }),
             rules: user.map(|user| user.rights.to_string()),
+            tenant: self.tenant(),
             strict: self.guard.policy().table().strict,
         }
     }

@@ -5,8 +5,8 @@
 //! committed participant deletes the range's first key, and stands for the flush. `keyspace/flush.rs` deletes
 //! the rows.
 //!
-//! **Backups.** If a feed covers a flushed key, the coordinator locks the ranges of the other databases too. All
-//! ranges are then locked at one moment, and none has an unfinished transaction, so their versions are a cut.
+//! **Backups.** If a feed covers a flushed key, the coordinator locks the ranges of the tenant's other databases
+//! too. All its ranges are then locked at one moment, and none has an unfinished transaction, so their versions are a cut.
 //! Each range keeps its version, and `backup follow` stores that cut as a backup. A range keeps only the latest
 //! versions, so a flush that finds no key and carries no command commits without changes, and takes no cut.
 //!

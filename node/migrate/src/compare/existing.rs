@@ -14,7 +14,7 @@ use bytes::Bytes;
 use flotilla_backup::cut::Cluster;
 use flotilla_backup::lines::Entry;
 use flotilla_backup::{Error, ErrorKind, Progress, Result, pieces};
-use flotilla_client::internal::protocol::spans::stored_key;
+
 use flotilla_client::{Client, SpanError};
 use flotilla_kv::types::elements::ElementReader;
 use futures_util::future::LocalBoxFuture;
@@ -105,6 +105,10 @@ pub fn check<'a>(
 /// Returns `false` if the cluster has no key between the lowest and the highest one that `import` writes to any
 /// database. This saves an import into an empty target from reading its input a third time.
 async fn may_overlap(import: &Import, cluster: &Cluster) -> bool {
+    // A scan sees only the client's own tenant.
+    if !import.settings.tenant.is_default() {
+        return true;
+    }
     for (database, (lowest, highest)) in &import.extents {
         let client = cluster.client().with_database(*database);
         let end = [&highest[..], &[0]].concat();
@@ -227,14 +231,13 @@ impl Comparer<'_> {
         if digests.iter().all(Option::is_none) {
             return Ok(digests);
         }
-        let last = stored_key(database, &names[names.len() - 1]);
-        let span = pieces::span_of(&stored_key(database, &names[0]), &last);
+        let stored_key = |name: &[u8]| self.settings.stored_key(database, name);
+        let last = stored_key(&names[names.len() - 1]);
+        let span = pieces::span_of(&stored_key(&names[0]), &last);
         let fences = self.cluster.fences(&span).await?;
         let now_ms = self.settings.clock.now_ms();
         for (name, digest) in names.iter().zip(&mut digests) {
-            let is_fenced = fences
-                .iter()
-                .any(|fence| fence.span.contains(&stored_key(database, name)));
+            let is_fenced = fences.iter().any(|fence| fence.span.contains(&stored_key(name)));
             *digest = digest.filter(|digest| !is_fenced && is_live(*digest, now_ms));
         }
         Ok(digests)

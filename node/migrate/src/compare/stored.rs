@@ -7,10 +7,8 @@ use bytes::Bytes;
 use flotilla_backup::Result;
 use flotilla_backup::cut::wrong_response;
 use flotilla_client::SpanError;
-use flotilla_client::internal::protocol::DATABASE_PREFIX;
-use flotilla_client::internal::protocol::spans::{
-    KeySpan, SpanRequest, SpanResponse, split_stored_key, stored_key,
-};
+
+use flotilla_client::internal::protocol::spans::{KeySpan, SpanRequest, SpanResponse};
 use flotilla_kv::answer::Page;
 use flotilla_kv::head::Summary;
 use flotilla_kv::limits::SCAN_EXAMINED_MAX;
@@ -86,7 +84,7 @@ pub(super) async fn count(
             let mut counts = counts.borrow_mut();
             for (key, deadline) in page.keys {
                 let count = counts
-                    .entry(settings.source_of(split_stored_key(&key).0))
+                    .entry(settings.source_of(flotilla_kv::database::split(&key).0.number()))
                     .or_default();
                 count.lasting += u64::from(deadline.is_none());
                 count.expiring += u64::from(deadline.is_some());
@@ -165,12 +163,12 @@ pub(super) async fn digests(
 ) -> Result<Vec<Option<KeyDigest>>> {
     // A name with the reserved prefix would stand for a key of another database.
     let can_exist = |name: &Bytes| {
-        name.len() as u64 <= settings.limits.key_bytes && (database > 0 || !name.starts_with(DATABASE_PREFIX))
+        name.len() as u64 <= settings.limits.key_bytes && !settings.is_reserved(database, name)
     };
     let positions: Vec<usize> = (0..names.len()).filter(|at| can_exist(&names[*at])).collect();
     let keys = positions
         .iter()
-        .map(|at| stored_key(database, &names[*at]).to_vec());
+        .map(|at| settings.stored_key(database, &names[*at]).to_vec());
     let wanted: Vec<WantedRows> = keys.map(head_of).collect();
     let heads = read(rows, &wanted).await?;
     let mut digests = vec![None; names.len()];

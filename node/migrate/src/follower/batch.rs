@@ -238,7 +238,7 @@ impl BatchRunner {
     fn writes_for(&mut self, database: u16, words: &[Bytes]) -> Result<Vec<Bytes>, String> {
         let is = |name: &[u8]| words[0].eq_ignore_ascii_case(name);
         if is(b"function") {
-            functions::translate(words)
+            functions::translate(self.settings.tenant, words)
         } else if is(b"restore") {
             Ok(vec![restore::translate(&self.settings, database, words)?])
         } else {

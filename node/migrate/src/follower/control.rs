@@ -5,10 +5,10 @@ use super::spool::{
 };
 use crate::import::fence;
 use crate::source::Source;
-use flotilla_backup::cut::Cluster;
+use flotilla_backup::cut::{Cluster, Scope};
 use flotilla_backup::format::Purpose;
 use flotilla_backup::{Error, ErrorKind, Progress, Result};
-use flotilla_client::internal::protocol::spans::KeySpan;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -58,13 +58,16 @@ impl Spool {
         ))
     }
 
-    /// Returns the spool that the fence of the cluster's only follower names.
+    /// Returns the spool that the fence of the only follower into the tenant of `cluster` names.
     ///
     /// # Errors
     ///
     /// Fails if the cluster does not respond, or if it has no such fence or several.
     pub async fn find(cluster: &Cluster) -> Result<Spool> {
-        let parts = cluster.fences(&KeySpan::ALL).await?;
+        let mut parts = Vec::new();
+        for span in Scope::of_tenant(cluster.tenant()).spans() {
+            parts.extend(cluster.fences(&span).await?);
+        }
         let paths: BTreeSet<&str> = parts
             .iter()
             .filter_map(|part| match &part.purpose {
@@ -77,7 +80,8 @@ impl Spool {
             [] => (ErrorKind::NotFound, "no follower has fenced any keys"),
             _ => (ErrorKind::Usage, "several followers have fenced keys"),
         };
-        Err(Error::new(kind, message).with_hint("name the follower's directory with --spool"))
+        Err(Error::new(kind, message)
+            .with_hint("name the follower's directory with --spool, or its tenant with --tenant"))
     }
 
     /// Returns the state of the follower.

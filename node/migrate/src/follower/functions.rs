@@ -9,9 +9,9 @@ use flotilla_kv::database::TenantId;
 use flotilla_kv::functions::{self, StoredLibrary};
 use flotilla_rdb::functions::{name_in, read_payload};
 
-/// Returns the encoded writes for the `words` of a FUNCTION, or the reason why it cannot be applied.
-pub(super) fn translate(words: &[Bytes]) -> Result<Vec<Bytes>, String> {
-    let key = functions::stored_key(TenantId::DEFAULT);
+/// Returns the encoded writes for the `words` of a FUNCTION in `tenant`, or the reason why it cannot be applied.
+pub(super) fn translate(tenant: TenantId, words: &[Bytes]) -> Result<Vec<Bytes>, String> {
+    let key = functions::stored_key(tenant);
     let subcommand = words.get(1).map(|word| word.to_ascii_lowercase());
     match (subcommand.as_deref(), words) {
         (Some(b"load"), [_, _, .., source]) => Ok(Vec::from_iter(store(&key, vec![source.clone()])?)),

@@ -4,7 +4,7 @@
 use crate::import::Settings;
 use bytes::Bytes;
 use flotilla_backup::pieces;
-use flotilla_client::internal::protocol::spans::stored_key;
+
 use flotilla_kv::types::dump::DumpOperation;
 use flotilla_kv::{Command, Lifetime, Slice, Typed, number};
 use flotilla_rdb::Key;
@@ -31,7 +31,7 @@ pub(super) fn translate(settings: &Settings, database: u16, words: &[Bytes]) -> 
         lifetime,
         replaces: true,
     };
-    let stored = stored_key(database, name);
+    let stored = settings.stored_key(database, name);
     let typed = Typed {
         keys: vec![Slice(&stored)],
         seed: 0,

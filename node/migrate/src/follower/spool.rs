@@ -16,6 +16,7 @@ mod legacy;
 
 use crate::source::{Slots, StreamPosition, cannot};
 use flotilla_backup::{Error, ErrorKind, Result};
+use flotilla_kv::database::TenantId;
 use legacy::{FIRST_FORMAT, FirstCheckpoint};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
@@ -28,6 +29,8 @@ use std::time::{Duration, SystemTime};
 pub(super) const SNAPSHOT: &str = "snapshot.rdb";
 pub(super) const HISTORY: &str = "history";
 pub(super) const CHECKPOINT: &str = "checkpoint";
+/// The ID of the tenant that receives the keys. A spool without this file belongs to the default tenant.
+pub(super) const TENANT: &str = "tenant";
 pub(super) const LINK: &str = "link";
 pub(super) const FINISH: &str = "finish";
 pub(super) const FOLLOWER_LOCK: &str = "follower.lock";
@@ -307,6 +310,15 @@ impl Spool {
     /// Returns the value in the file `name`, or the default if there is no such file.
     pub(super) fn load<T: DeserializeOwned + Default>(&self, name: &str) -> Result<T> {
         self.load_with(name, decode)
+    }
+
+    /// Returns the tenant into which the follower imports.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the spool cannot be read.
+    pub fn tenant(&self) -> Result<TenantId> {
+        self.load(TENANT)
     }
 
     pub(super) fn checkpoint(&self) -> Result<Checkpoint> {

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use flotilla_backup::lines::{Entry, Item, Place};
 use flotilla_backup::target::Limits;
 use flotilla_backup::{Error, ErrorKind, Progress, Result, pieces};
-use flotilla_client::internal::protocol::DATABASE_PREFIX;
+
 use flotilla_client::internal::protocol::collections::PieceTotals;
-use flotilla_client::internal::protocol::spans::stored_key;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
@@ -136,8 +136,11 @@ impl Import {
     /// Rejects a line that exceeds a limit, so that the error can name its place.
     fn check_line(&self, file: &str, place: Place, entry: &Entry) -> Result<()> {
         let shortfall = self.settings.limits.shortfall(needed_by(entry));
+        // No option gives a tenant more databases, so `obstacle` reports such an entry.
+        let has_option =
+            self.settings.tenant.is_default() || u64::from(entry.database) < self.settings.limits.databases;
         shortfall
-            .filter(|_| !self.settings.skips_unsupported && !self.has_expired(entry))
+            .filter(|_| has_option && !self.settings.skips_unsupported && !self.has_expired(entry))
             .map_or(Ok(()), |shortfall| {
                 let message = format!("{file}, {place}: the entry needs the option {shortfall}");
                 let hint = "nothing was changed; raise the option on all nodes, or remove the entry";
@@ -159,7 +162,7 @@ impl Import {
             self.cancelled
                 .extend((may_repeat && is_first && !is_highest).then_some((name, self.items)));
             self.large
-                .extend((!is_first).then(|| stored_key(entry.database, &entry.key)));
+                .extend((!is_first).then(|| self.settings.stored_key(entry.database, &entry.key)));
             return;
         }
         if let Some(piece) = &entry.collection {
@@ -176,7 +179,7 @@ impl Import {
             (Some(kind), _, true) => return self.leave_out(name, kind),
             (_, true, false) => self.open = Some((self.items, self.summary)),
             (_, false, true) => {
-                let key = stored_key(entry.database, &entry.key);
+                let key = self.settings.stored_key(entry.database, &entry.key);
                 if let Some((first, _)) = self.open.take() {
                     let head = pieces::sized_head(&entry.value, &key, self.totals);
                     self.heads.insert(first, head);
@@ -263,6 +266,10 @@ pub(super) fn obstacle(settings: &Settings, entry: &Entry) -> Option<&'static st
     let limits = settings.limits;
     let obstacles = [
         (
+            !settings.tenant.is_default() && needed.databases > limits.databases,
+            "keys in databases beyond the 16 of a tenant",
+        ),
+        (
             needed.databases > limits.databases,
             "keys in databases beyond resp.databases",
         ),
@@ -275,7 +282,7 @@ pub(super) fn obstacle(settings: &Settings, entry: &Entry) -> Option<&'static st
             "strings above limits.value_bytes_max",
         ),
         (
-            entry.database == 0 && entry.key.starts_with(DATABASE_PREFIX),
+            settings.is_reserved(entry.database, &entry.key),
             "keys with the reserved prefix",
         ),
     ];

@@ -13,7 +13,9 @@ use flotilla_backup::{Result, pieces};
 use flotilla_client::SpanError;
 use flotilla_client::internal::protocol::collections::PieceTotals;
 use flotilla_client::internal::protocol::spans::{FenceState, KeySpan, SpanRefusal, SpanRequest};
+use flotilla_kv::database::DatabaseId;
 use flotilla_kv::spans::protocol::Action;
+use std::collections::BTreeSet;
 
 /// The start of the name of an import's fence. `node/backup/src/format/legacy.rs` parses it.
 const NAME_START: &str = "import of ";
@@ -42,21 +44,23 @@ impl ImportFence {
     }
 
     /// Returns `true` if the fence covers some keys of `database`.
-    pub fn touches(&self, database: u16) -> bool {
-        KeySpan::of_prefix(database, b"")
+    pub fn touches(&self, database: DatabaseId) -> bool {
+        Scope::of_prefix(database, b"")
+            .spans()
             .iter()
             .any(|span| span.overlap(&self.span).is_some())
     }
 
     /// Clears the fences of all earlier imports within `scope`. Fails if one of them extends beyond it.
     pub(crate) async fn clear_within(cluster: &Cluster, scope: &Scope) -> Result<()> {
-        let fences = ImportFence::find(cluster, &KeySpan::ALL).await?;
+        let fences = ImportFence::of_tenant(cluster).await?;
         let spans = scope.spans();
+        let is_whole = !matches!(scope, Scope::Prefix { .. });
         let (inside, outside): (Vec<_>, Vec<_>) = fences
             .into_iter()
-            .partition(|fence| spans.iter().any(|span| span.overlap(&fence.span).is_some()));
+            .partition(|fence| is_whole || spans.iter().any(|span| span.overlap(&fence.span).is_some()));
         let is_wider = |fence: &&ImportFence| {
-            *scope != Scope::All
+            !is_whole
                 && (outside.iter().any(|other| other.name == fence.name)
                     || !spans
                         .iter()
@@ -69,6 +73,26 @@ impl ImportFence {
             fence.clear(cluster).await?;
         }
         Ok(())
+    }
+
+    /// Returns the fences of the imports into the tenant of `cluster`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a range does not respond.
+    pub async fn of_tenant(cluster: &Cluster) -> Result<Vec<ImportFence>> {
+        let scope = Scope::of_tenant(cluster.tenant());
+        let spans = scope.spans();
+        let mut fences = ImportFence::find(cluster, &scope.hull()).await?;
+        // An import of release 0.1.4 has also fenced the room for other tenants, so the parts are chosen by name.
+        let is_own = |fence: &&ImportFence| spans.iter().any(|span| span.overlap(&fence.span).is_some());
+        let names: BTreeSet<String> = fences
+            .iter()
+            .filter(is_own)
+            .map(|fence| fence.name.clone())
+            .collect();
+        fences.retain(|fence| names.contains(&fence.name));
+        Ok(fences)
     }
 
     /// Returns the fences of imports within `span`.

@@ -1,11 +1,12 @@
 //! Reads one file of an import, in whichever format it has.
 
 use crate::mirror;
+use bytes::Bytes;
 use flotilla_backup::cut::Scope;
 use flotilla_backup::lines::{self, Assembler, Item, Place, ReadError};
 use flotilla_backup::target::{ClusterClock, Limits};
 use flotilla_backup::{Error, ErrorKind, Result};
-use flotilla_kv::database::HIDDEN;
+use flotilla_kv::database::{self, HIDDEN, TenantId};
 use flotilla_rdb::{self as rdb, Event};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -23,6 +24,8 @@ pub struct Settings {
     pub limits: Limits,
     /// The clock of the cluster.
     pub clock: ClusterClock,
+    /// The tenant that receives the keys.
+    pub tenant: TenantId,
     /// The only database of the input to import and the database that receives it, or `None` for all databases.
     pub databases: Option<(u16, u16)>,
     /// The database that receives all keys, if the operator has not chosen a database of the input. The keys of
@@ -58,9 +61,21 @@ impl Settings {
         self.databases.map(|(_, target)| target).or(self.sole_target)
     }
 
+    /// Returns the stored form of `key` in the tenant's database `number`.
+    pub(crate) fn stored_key(&self, number: u16, key: &[u8]) -> Bytes {
+        database::key(self.tenant.database(number), key)
+            .into_owned()
+            .into()
+    }
+
+    /// Returns `true` if the tenant's database `number` cannot hold `key`, because it would belong to another database.
+    pub(crate) fn is_reserved(&self, number: u16, key: &[u8]) -> bool {
+        self.tenant.is_default() && number == 0 && database::is_reserved(key)
+    }
+
     /// Returns the keys that the import replaces if it fences whole databases.
     pub fn scope(&self) -> Scope {
-        mirror::scope_of(self.target_database())
+        mirror::scope_of(self.tenant, self.target_database())
     }
 }
 

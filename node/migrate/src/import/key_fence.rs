@@ -8,9 +8,7 @@ use flotilla_backup::cut::Cluster;
 use flotilla_backup::format::Purpose;
 use flotilla_backup::{Result, pieces};
 use flotilla_client::internal::protocol::collections::PieceTotals;
-use flotilla_client::internal::protocol::spans::{
-    KeySpan, Record, SpanRefusal, SpanRequest, SpanResponse, split_stored_key,
-};
+use flotilla_client::internal::protocol::spans::{KeySpan, Record, SpanRefusal, SpanRequest, SpanResponse};
 use flotilla_client::{Client, SpanError};
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -58,7 +56,7 @@ impl Fencing {
 
 /// Returns the name of the fence for a stored key. With the random number `run`, no import uses the fence of another.
 fn name(stored: &[u8], run: u32) -> String {
-    let (database, key) = split_stored_key(stored);
+    let (database, key) = flotilla_kv::database::split(stored);
     let shown: String = key.escape_ascii().take(KEY_CHARS_MAX).map(char::from).collect();
     format!("{KEY_NAME_START}\"{shown}\" of database {database}, run {run:08x}")
 }

@@ -6,6 +6,7 @@ use flotilla_backup::lines::Entry;
 use flotilla_backup::{Error, ErrorKind, Progress, Result, pieces};
 use flotilla_client::internal::protocol::collections::PieceTotals;
 use flotilla_client::internal::protocol::spans::Record;
+use flotilla_kv::database::TenantId;
 use flotilla_kv::{Change, Slice};
 use tokio::sync::mpsc;
 
@@ -61,6 +62,7 @@ impl Windows {
         let mut reader = WindowReader {
             sender,
             joins_pieces,
+            tenant: import.settings.tenant,
             window: Window::default(),
             head: Bytes::new(),
             totals: PieceTotals::default(),
@@ -81,6 +83,7 @@ impl Windows {
 struct WindowReader {
     sender: mpsc::Sender<Result<Option<Window>>>,
     joins_pieces: bool,
+    tenant: TenantId,
     window: Window,
     /// The complete head of the current collection, and the totals of its pieces so far.
     head: Bytes,
@@ -106,7 +109,7 @@ impl WindowReader {
         );
         window.memory +=
             entry.bytes() as usize + OVERHEAD_BYTES * (1 + pieces::member_count(entry.collection.as_ref()));
-        let mut record = Record::from(entry);
+        let mut record = entry.into_record(self.tenant);
         if let Some(piece) = &mut record.collection {
             if piece.from.is_empty() {
                 self.head = complete_head.unwrap_or(&record.value).clone();

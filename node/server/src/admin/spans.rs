@@ -13,10 +13,11 @@ use bytes::Bytes;
 use flotilla_access::KeyNames;
 use flotilla_client::internal::limits::RESPONSE_BYTES_MAX;
 use flotilla_client::internal::protocol::spans::{
-    CutId, KeySpan, Segment, SpanRefusal, SpanRequest, SpanResponse,
+    Cut, CutId, CutRange, KeySpan, Segment, SpanRefusal, SpanRequest, SpanResponse,
 };
-use flotilla_client::internal::protocol::{Reason, Rejection, Response, VERSION};
+use flotilla_client::internal::protocol::{DENIED, Reason, Rejection, Response, VERSION};
 use flotilla_gateway::native::spans as convert;
+use flotilla_kv::database::TenantId;
 use flotilla_kv::spans::protocol::{Body, Reply};
 use flotilla_router::service::{Kind, Target};
 use flotilla_telemetry::metrics::Api;
@@ -37,21 +38,37 @@ const RANGES_AT_ONCE: usize = 64;
 
 impl Overview {
     /// Serves a request that the gateway has checked, and returns the encoded response. It has only the keys and
-    /// borders that `names` shows.
+    /// borders that `names` shows. The client is a user of `tenant`.
     pub(super) async fn serve_span(
         self: &Arc<Self>,
         request: SpanRequest,
         names: &KeyNames,
+        tenant: TenantId,
         timeout: Duration,
     ) -> Bytes {
         let deadline = Instant::now() + timeout;
+
+        if let Err(response) = self.check_for_tenant(tenant, &request, timeout).await {
+            return response;
+        }
+
         let served = match request {
-            SpanRequest::Cut { span, pin } => return self.cut(&span, Vec::new(), pin).await,
-            SpanRequest::CutAround { span, pin, fences } => return self.cut(&span, fences, pin).await,
+            SpanRequest::Cut { span, pin } => return self.cut(&span, Vec::new(), pin, tenant).await,
+            SpanRequest::CutAround { span, pin, fences } => {
+                return self.cut(&span, fences, pin, tenant).await;
+            }
             SpanRequest::KeepCut(cut) => {
                 self.requests.keep_cut(cut);
-                self.ask_for_cut(cut.node, &PeerCall::Describe(cut), timeout)
-                    .await
+                let described = self
+                    .ask_for_cut(cut.node, &PeerCall::Describe(cut), timeout)
+                    .await;
+                described.map(|response| match SpanResponse::read(&response) {
+                    Some(SpanResponse::Cut(mut cut)) if !tenant.is_default() => {
+                        confine(&mut cut, tenant);
+                        SpanResponse::Cut(cut).encode()
+                    }
+                    _ => response,
+                })
             }
             SpanRequest::ReadCut {
                 cut,
@@ -172,7 +189,14 @@ impl Overview {
             .await
     }
 
-    async fn cut(self: &Arc<Self>, span: &KeySpan, fences: Vec<(KeySpan, String)>, pin: bool) -> Bytes {
+    /// Takes a cut for a client of `tenant`, and returns the encoded response.
+    async fn cut(
+        self: &Arc<Self>,
+        span: &KeySpan,
+        fences: Vec<(KeySpan, String)>,
+        pin: bool,
+        tenant: TenantId,
+    ) -> Bytes {
         if pin {
             self.checkpoint_all().await;
         }
@@ -183,7 +207,8 @@ impl Overview {
             });
         let failed = |why: &str| SpanResponse::Refused(SpanRefusal::CutFailed(why.to_owned())).encode();
         match taken.await {
-            Ok(Ok(cut)) => {
+            Ok(Ok(mut cut)) => {
+                confine(&mut cut, tenant);
                 let id = cut.id;
                 let response = self.encode(&SpanResponse::Cut(cut));
                 if response.len() <= RESPONSE_BYTES_MAX {
@@ -205,6 +230,42 @@ impl Overview {
         join_all(calls).await;
     }
 
+    /// Makes the checks for a user of `tenant` that the gateway cannot make: of a fence's purpose, and of the keys of a
+    /// pinned cut. The users of the default tenant need a role instead. The error is the encoded response.
+    async fn check_for_tenant(
+        self: &Arc<Self>,
+        tenant: TenantId,
+        request: &SpanRequest,
+        timeout: Duration,
+    ) -> Result<(), Bytes> {
+        let cut = match request {
+            _ if tenant.is_default() => return Ok(()),
+            SpanRequest::FenceFor { purpose, .. } if claims_whole_restore(purpose) => {
+                let why = format!(
+                    "{DENIED}: a user of a tenant may fence keys only for an import or a restore of that tenant"
+                );
+                return Err(Response::Rejected(Rejection::BadRequest(why)).encode());
+            }
+            SpanRequest::KeepCut(cut) | SpanRequest::ReleaseCut(cut) => *cut,
+            _ => return Ok(()),
+        };
+        let described = self
+            .ask_for_cut(cut.node, &PeerCall::Describe(cut), timeout)
+            .await;
+        let described = described.map_err(|rejection| Response::Rejected(rejection).encode())?;
+        let (start, end) = tenant.spans().remove(0);
+        let own = KeySpan { start, end };
+        let is_own =
+            |range: &CutRange| own.overlap(&range.position.span).as_ref() == Some(&range.position.span);
+        match SpanResponse::read(&described) {
+            Some(SpanResponse::Cut(cut)) if cut.ranges.iter().all(is_own) => Ok(()),
+            _ => {
+                let why = "the tenant has no such cut".to_owned();
+                Err(SpanResponse::Refused(SpanRefusal::CutLost(why)).encode())
+            }
+        }
+    }
+
     fn release_cut(&self, cut: CutId) -> Bytes {
         self.requests.release_cut(cut);
         SpanResponse::Done { end: None }.encode()
@@ -220,6 +281,25 @@ impl Overview {
         let response = self.call_peer(NodeId(node), call, timeout).await;
         let response = response.filter(|response| response.first() == Some(&VERSION));
         response.ok_or(Rejection::Refused(Reason::TimedOut))
+    }
+}
+
+/// Removes the pending changes of other tenants from the `cut` of a tenant's user. Two tenants share a range until it is
+/// split.
+fn confine(cut: &mut Cut, tenant: TenantId) {
+    if !tenant.is_default() {
+        cut.pending.retain(|event| TenantId::of(&event.key) == tenant);
+    }
+}
+
+/// Returns `true` unless the `purpose` of a fence is that of an import, or of a restore into a named tenant. An admin's
+/// restore of the whole cluster would otherwise take the fence for its own, and resume with the backup that it names.
+fn claims_whole_restore(purpose: &[u8]) -> bool {
+    let purpose: serde_json::Value = serde_json::from_slice(purpose).unwrap_or_default();
+    match purpose["kind"].as_str() {
+        Some("import" | "key_import") => false,
+        Some("restore") => !purpose["target"]["tenant"].is_string(),
+        _ => true,
     }
 }
 

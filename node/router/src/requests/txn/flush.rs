@@ -69,6 +69,7 @@ struct FlushPlan<'f> {
     /// The ranges in key order. The first one is the home.
     ranges: Vec<RangeRoute>,
     home: Home<'static>,
+    /// Whether `ranges` hold all keys of the flushing tenant.
     has_all_ranges: bool,
     /// The time that a range gets to answer one lock. It doubles with each retry, for slow disks and links.
     lock_timeout: Duration,
@@ -81,7 +82,7 @@ fn bounds(range: &RangeRoute) -> Span<'_> {
 }
 
 impl<'f> FlushPlan<'f> {
-    /// Plans an attempt for the ranges of the flushed keys, or for all ranges if it `takes_cut`.
+    /// Plans an attempt for the ranges of the flushed keys, or for all ranges of their tenant if it `takes_cut`.
     fn new(
         shared: &Shared,
         request: FlushRequest<'f>,
@@ -91,6 +92,12 @@ impl<'f> FlushPlan<'f> {
         // The routes must be read before the first lock is sent. See `Home::generation`.
         let routes = shared.view.routes();
         let mut ranges = routes.tiles();
+        let tenant = request.scope.tenant.spans();
+        ranges.retain(|range| {
+            tenant
+                .iter()
+                .any(|span| Span::from(span).overlap(bounds(range)).is_some())
+        });
         let count = ranges.len();
         ranges.retain(|range| takes_cut || request.affects(bounds(range)));
         let home = ranges.first().and_then(|range| routes.of_key(&range.start));
@@ -108,7 +115,7 @@ impl<'f> FlushPlan<'f> {
         })
     }
 
-    /// Runs the attempt. Returns `None` if it has found a feed, so that the next one must lock all ranges.
+    /// Runs the attempt. Returns `None` if it has found a feed, so that the next one must lock all ranges of the tenant.
     async fn run(
         &self,
         locks: &mut Locks<'_, RangeGrant>,
