@@ -104,9 +104,12 @@ async fn ask(client: &Client, request: &Request) -> Result<Response, Failure> {
 /// the request once. [`may_have_applied`] tells such a failure from one that changed nothing.
 pub(super) async fn edit(client: &Client, edit: Edit) -> Result<Applied, Failure> {
     let id = u64::from_le_bytes(random_bytes());
+    let may_split = matches!(edit, Edit::SetTenants(_));
     let request = Request::Edit { id, edit }.encode();
     let attempts = async {
         match attempt(client, &request).await {
+            // A busy range can take longer to split than a request may last, and the next request finds the split done.
+            Err(first) if may_split && first.code == Code::NotHealthy => attempt(client, &request).await,
             // Only a success settles the outcome, because the first request may still be in a log.
             Err(first) if may_have_applied(&first) => attempt(client, &request).await.map_err(|_| first),
             outcome => outcome,

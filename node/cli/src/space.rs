@@ -147,7 +147,7 @@ mod tests {
         let space = Space {
             is_estimate: true,
             measured_ranges: 1,
-            databases: [(0, Size { keys: 5, bytes: 4096 })].into(),
+            databases: [(0.into(), Size { keys: 5, bytes: 4096 })].into(),
             prefixes: vec![(b"cart:".to_vec(), Size { keys: 3, bytes: 3072 })],
             ..Space::default()
         };

@@ -105,6 +105,7 @@ mod tests {
             clocks,
             backups: Some(Vec::new()),
             restores: BTreeSet::new(),
+            tenant_warnings: Vec::new(),
             now: 100 * HOUR_MS,
         };
         let backup = |repository: &str, hour: u64, expect_every_ms| flotilla_meta::LastBackup {

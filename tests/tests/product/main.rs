@@ -73,6 +73,8 @@ mod slow_links;
 mod snapshots;
 mod splits;
 mod stuck;
+mod tenant_admin;
+mod tenant_backups;
 mod tenants;
 mod threads;
 mod tls_ports;

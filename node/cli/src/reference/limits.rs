@@ -592,7 +592,7 @@ fn feeds() -> String {
 fn users() -> String {
     let limits = [
         (
-            "Table of all users",
+            "Table of all users and tenants",
             bytes(meta::ACCESS_BYTES_MAX),
             "A change that enlarges the table fails, and `ACL SETUSER` fails earlier, to leave room for admins.",
         ),
@@ -600,6 +600,16 @@ fn users() -> String {
             "Name of a user or a certificate",
             bytes(flotilla_access::NAME_BYTES_MAX),
             "The change fails.",
+        ),
+        (
+            "Name of a tenant",
+            bytes(flotilla_access::TENANT_NAME_BYTES_MAX),
+            "The change fails.",
+        ),
+        (
+            "Tenants with their own label in the metrics",
+            number(flotilla_telemetry::metrics::tenants::NAMED_TENANTS_MAX),
+            "The newer tenants share the label `(other)`, and get no alert.",
         ),
         (
             "Passwords of a user",

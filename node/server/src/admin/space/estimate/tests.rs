@@ -145,7 +145,7 @@ fn a_small_range_is_counted_exactly() {
     assert!(!space.is_estimate);
     assert_eq!(
         space.databases,
-        BTreeMap::from([(0, size(6, 5320)), (7, size(4, 200))])
+        BTreeMap::from([(0.into(), size(6, 5320)), (7.into(), size(4, 200))])
     );
     let expected = [
         (b"files/".to_vec(), size(1, 5000)),
