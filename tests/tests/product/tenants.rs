@@ -252,13 +252,13 @@ fn compare_cache(nodes: usize, megabytes: usize) {
     let kept = late.iter().sum::<u64>() / late.len() as u64;
     let valkey = Redis::of(VALKEY);
     let mut theirs = [valkey.connection()];
-    // Valkey gets the memory that it needs for the same number of keys.
+    // Valkey gets the memory that it needs for the same number of keys, and for the buffers of one pipeline.
     for number in 0..kept {
         let () = theirs[0]
             .set(format!("fill:{number:08}"), "v".repeat(VALUE_BYTES))
             .unwrap();
     }
-    let memory = info(&mut theirs[0], "used_memory");
+    let memory = info(&mut theirs[0], "used_memory") + (2 * BATCH * VALUE_BYTES) as u64;
     let () = query(&mut theirs[0], "FLUSHALL SYNC").unwrap();
     let () = query(
         &mut theirs[0],
@@ -270,6 +270,7 @@ fn compare_cache(nodes: usize, megabytes: usize) {
     println!(
         "hit rate {ours:.3} with {kept} keys and at most {largest} bytes; Valkey has {lru:.3} with {their_keys} keys"
     );
+    assert!(their_keys >= kept * 95 / 100, "Valkey had too few keys for a comparison");
     assert!(
         ours >= 0.9 * lru,
         "the hit rate is {ours:.3}, and Valkey's is {lru:.3}"
