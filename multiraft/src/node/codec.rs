@@ -4,8 +4,9 @@
 //! variant inserted in the middle of an enum would change the meaning of old commands.
 
 use super::Error;
+use super::exact_decoder::decode_exact;
 use super::inspect::{Forms, inspect, inspect_compact};
-use super::unknown_fields::{is_compact_form, unknown_field};
+use super::unknown_fields::unknown_field;
 use bytes::{Bytes, BytesMut};
 use rmp_serde::{Deserializer, Serializer};
 use serde::Serialize;
@@ -63,17 +64,22 @@ impl Codec {
         }
         Ok(bytes)
     }
+}
 
-    /// Decodes a command of either encoding, and fails if it has a field that `T` lacks. A replica that ignored a
-    /// field of a newer program would reach another state than the replicas that know it.
-    pub(super) fn decode_command<T: Serialize + DeserializeOwned>(self, bytes: &[u8]) -> Result<T, Error> {
-        let command = decode(bytes)?;
-        // The decoder itself rejects a surplus value of a compact command.
-        let is_checked = self == Codec::Compact && is_compact_form(bytes, &command);
-        if !is_checked && let Some(field) = unknown_field(bytes, &command) {
-            return Err(fault::<T>("read", format_args!("unknown field `{field}`")));
-        }
-        Ok(command)
+/// Decodes a command of either encoding, and fails if it has a field that `T` lacks. A replica that ignored a
+/// field of a newer program would reach another state than the replicas that know it.
+#[inline]
+pub(super) fn decode_command<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    decode_exact(bytes).map_or_else(|| decode_and_search(bytes), Ok)
+}
+
+/// Decodes a command with the general decoder, and fails if a search finds a field that it has ignored.
+#[inline(never)]
+fn decode_and_search<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    let command = decode(bytes)?;
+    match unknown_field(bytes, &command) {
+        Some(field) => Err(fault::<T>("read", format_args!("unknown field `{field}`"))),
+        None => Ok(command),
     }
 }
 

@@ -4,9 +4,10 @@
 use super::adapter::sessions::Session;
 use super::calls::{Goal, Miss, ReplicaReport, Request, Trace, pack, pack_attempt, unpack, unpack_attempt};
 use super::catalog::CatalogCommand;
-use super::codec::{Codec, decode, encode_plain};
+use super::codec::{decode, decode_command, encode_plain};
 use super::database::snapshots::Preamble;
 use super::entry::{self, Sequence, import_entry};
+use super::exact_decoder::decode_exact;
 use super::export_format::{Decoder, Encoder, Head};
 use super::placement::survey::NodeReport;
 use super::roster::{Introduction, Known};
@@ -91,12 +92,16 @@ pub fn roster(data: &[u8]) -> bool {
         let _ = ours.check(NodeId(1), &told);
         return true;
     }
-    if Codec::Named.decode_command::<CatalogCommand>(data).is_ok() {
+    if decode_command::<CatalogCommand>(data).is_ok() {
         return true;
     }
     // The fields of a roster also serve as those of a command.
-    let _ = Codec::Named.decode_command::<Known>(data);
+    let _ = decode_command::<Known>(data);
     let theirs = decode::<Known>(data);
+    if let Some(exact) = decode_exact::<Known>(data) {
+        let general = theirs.as_ref().map(encode_plain);
+        assert_eq!(general, Ok(encode_plain(&exact)), "the two decoders agree");
+    }
     theirs
         .map(|theirs| theirs.check(NodeId(1), &ours.met[&NodeId(1)]))
         .is_ok()

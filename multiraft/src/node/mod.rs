@@ -27,6 +27,7 @@ mod deleting;
 mod entry;
 mod error;
 mod events;
+mod exact_decoder;
 mod export;
 mod export_format;
 mod force;

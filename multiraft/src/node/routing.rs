@@ -6,7 +6,7 @@
 use super::adapter::Adapter;
 use super::adapter::batch::Exchange;
 use super::calls::{Attempt, Miss, Request, pack};
-use super::codec::decode;
+use super::codec::decode_command;
 use super::deadlines::{deadline, now};
 use super::framing;
 use super::shared::Shared;
@@ -94,7 +94,7 @@ impl Route {
         shared.check_size(payload.len())?;
         // A command that cannot be decoded would stop every replica, so it is decoded before it is proposed.
         let exchange = Mutex::new(Exchange::<M> {
-            command: Some(decode(&payload[1..])?),
+            command: Some(decode_command(&payload[1..])?),
             answer: None,
         });
         let mut written = SingleOutcome::with(exchange, Some(wait_max(self.timeout, Duration::ZERO)));

@@ -1,4 +1,4 @@
-//! Finds the fields of an encoded command that this program has ignored.
+//! Finds the fields of an encoded command that this program has ignored, if `exact_decoder.rs` has given up.
 //!
 //! Serde skips an unknown field in silence. A deserializer cannot observe that inside a tagged enum or a
 //! flattened struct, which serde buffers first. So the decoded command is encoded again, and a field that is
@@ -11,32 +11,12 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
-use std::io::{self, Write};
 
 /// A MessagePack extension of an unassigned type.
 const INVALID_VALUE: &[u8] = &[0xd4, 0x7f, 0];
 /// The number of suspects that are tested, each of which decodes the whole command again. Only the keys of a
 /// map that decoding changes can exceed it.
 const SUSPECTS_MAX: usize = 64;
-
-/// The length and the sum of some bytes, which do not depend on the order of the entries of a `HashMap`.
-#[derive(Default, PartialEq)]
-struct Tally {
-    length: usize,
-    sum: u64,
-}
-
-impl Write for Tally {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.length += bytes.len();
-        self.sum += bytes.iter().copied().map(u64::from).sum::<u64>();
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
 
 /// An entry of a map whose key is a string.
 struct Field<'a> {
@@ -47,28 +27,20 @@ struct Field<'a> {
     rest: [&'a [u8]; 2],
 }
 
-/// Returns `true` if `encoded` has the size and the sum of the compact encoding of `command`.
-pub(super) fn is_compact_form<T: Serialize>(encoded: &[u8], command: &T) -> bool {
-    let [mut theirs, mut ours] = [Tally::default(), Tally::default()];
-    theirs.write_all(encoded).is_ok()
-        && rmp_serde::encode::write(&mut ours, command).is_ok()
-        && ours == theirs
-}
-
 /// Returns the name of a field of `encoded` that was ignored when `command` was decoded from it.
 pub(super) fn unknown_field<'a, T: Serialize + DeserializeOwned>(
     encoded: &'a [u8],
     command: &T,
 ) -> Option<&'a str> {
-    // A command of the same version of the program needs neither a buffer nor a search.
-    let [mut theirs, mut ours] = [Tally::default(), Tally::default()];
-    theirs.write_all(encoded).ok()?;
-    rmp_serde::encode::write_named(&mut ours, command).ok()?;
-    if ours == theirs {
+    // A command of the same version of the program needs no search. The sum of its bytes does not depend on the
+    // order of the entries of a `HashMap`.
+    let tally = |bytes: &[u8]| (bytes.len(), bytes.iter().copied().map(u64::from).sum::<u64>());
+    let mut again = Vec::with_capacity(encoded.len());
+    rmp_serde::encode::write_named(&mut again, command).ok()?;
+    if tally(&again) == tally(encoded) {
         return None;
     }
 
-    let again = rmp_serde::to_vec_named(command).ok()?;
     let mut kept = BTreeSet::new();
     visit_fields(&mut &again[..], 0, &mut |field| _ = kept.insert(field.path))?;
     let mut names = BTreeSet::new();
@@ -129,7 +101,7 @@ fn below(path: u64, step: impl Hash) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use crate::node::codec::{Codec, encode};
+    use crate::node::codec::{decode_command, encode};
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Serialize};
     use serde_json::{Value, json};
@@ -163,7 +135,7 @@ mod tests {
 
     /// Returns whether decoding `command` as a `T` fails because of the field `fee`.
     fn has_unknown_fee<T: Serialize + DeserializeOwned>(command: &impl Serialize) -> bool {
-        let error = Codec::Named.decode_command::<T>(&encode(command).unwrap()).err();
+        let error = decode_command::<T>(&encode(command).unwrap()).err();
         error
             .inspect(|error| assert!(error.to_string().contains("unknown field `fee`"), "{error}"))
             .is_some()

@@ -12,7 +12,7 @@ use super::hangs::CallCounter;
 use super::sessions::{Admission, NO_SESSION, OUT_OF_ORDER};
 use super::state::{GroupContext, GroupState, answered, failed};
 use crate::node::Error;
-use crate::node::codec::{Codec, check_encodable, share};
+use crate::node::codec::{Codec, check_encodable, decode_command, share};
 use crate::node::entry::{Action, Sequence, session_id};
 use crate::node::machine::{ApplyCommand, BatchSource, Context, Machine};
 use crate::types::{Entry, EntryId, Payload, Ticket};
@@ -94,6 +94,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns the ticket of the proposal that created `entry`. One of another term may wait for its index.
+    #[inline]
     fn ticket(&mut self, entry: EntryId) -> Option<&'a Ticket> {
         let tickets = self.tickets.as_mut()?;
         while tickets.first()?.0.index < entry.index {
@@ -116,6 +117,7 @@ pub(super) struct Applier<'a, 'c> {
 
 impl Applier<'_, '_> {
     /// Applies the next entry, which must not be a block of an import.
+    #[inline(always)]
     pub(super) fn apply_next<M: Machine>(
         &mut self,
         entry: &Entry,
@@ -124,11 +126,16 @@ impl Applier<'_, '_> {
     ) {
         self.calls.begin();
         self.state.advance(entry);
-        let response = action.map_or(Ok(Bytes::new()), |action| self.respond::<M>(action?, apply));
+        let response = match action {
+            Some(Ok(action)) => self.respond::<M>(action, apply),
+            Some(Err(why)) => Err(why),
+            None => Ok(Bytes::new()),
+        };
         self.cursor
             .respond(response.unwrap_or_else(|why| self.state.cannot_apply(self.around.fatal, &why)));
     }
 
+    #[inline(always)]
     fn respond<M: Machine>(
         &mut self,
         action: Action<'_>,
@@ -170,6 +177,7 @@ impl Applier<'_, '_> {
         }
     }
 
+    #[inline(always)]
     fn execute<M: Machine>(
         &mut self,
         sequence: Option<Sequence>,
@@ -188,7 +196,10 @@ impl Applier<'_, '_> {
                     None => attachment::<DecodedCommands<M>>(ticket)
                         .and_then(|all| all.lock()[ticket?.number as usize].take()),
                 };
-                let command = decoded.map_or_else(|| M::CODEC.decode_command(command), Ok)?;
+                let command = match decoded {
+                    Some(command) => command,
+                    None => decode_command(command)?,
+                };
                 self.state.is_saved = false;
                 let answer = Ok::<_, Error>(apply(command, &mut self.state.context(&mut self.around)));
                 let passed = match &mut exchange {

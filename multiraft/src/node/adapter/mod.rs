@@ -17,7 +17,7 @@ mod state;
 
 use super::Error;
 use super::catalog::META;
-use super::codec::{Codec, OK_PREFIX, decode};
+use super::codec::{Codec, OK_PREFIX, decode, decode_command};
 use super::database::Databases;
 use super::entry::{self, Action};
 use super::export_format::Head;
@@ -173,9 +173,7 @@ impl<M: Machine> Adapter<M> {
     /// this program could not apply. Fails if none remains.
     pub(super) fn check(payloads: &mut Vec<Bytes>) -> Result<Attachment, Error> {
         let command = |payload: &Bytes| match Action::parse(payload)? {
-            Action::Command(command) | Action::Sequenced(_, command) => {
-                M::CODEC.decode_command(command).map(Some)
-            }
+            Action::Command(command) | Action::Sequenced(_, command) => decode_command(command).map(Some),
             _ => Ok(None),
         };
         let mut commands = Vec::with_capacity(payloads.len());

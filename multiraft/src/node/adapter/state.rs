@@ -54,6 +54,7 @@ pub(super) struct GroupState {
 
 impl GroupState {
     /// Makes `entry` the one that is being applied.
+    #[inline]
     pub(super) fn advance(&mut self, entry: &Entry) {
         self.applied = entry.id;
         if let Payload::Noop(timestamp) | Payload::Command(timestamp, _) = entry.payload {
@@ -81,6 +82,7 @@ impl GroupState {
         self.applied.index.0 + self.import.map_or(0, |import| import.index)
     }
 
+    #[inline]
     pub(super) fn context<'a>(&self, around: &'a mut GroupContext<'_>) -> Context<'a> {
         Context {
             rows: &mut *around.rows,

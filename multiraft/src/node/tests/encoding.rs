@@ -1,6 +1,7 @@
 //! Tests the values that serde cannot read back in their compact form, and commands from a newer program.
 
 use super::*;
+use crate::node::codec::decode_command;
 use crate::node::{Codec, decode, encode};
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
@@ -140,16 +141,11 @@ fn a_compact_command_is_shorter_and_rejects_an_appended_field() {
         number: 7,
         appended: 0,
     };
-    for codec in [Codec::Named, Codec::Compact] {
-        assert_eq!(codec.decode_command(&old).as_ref(), Ok(&new));
-        assert_eq!(codec.decode_command(&encode(&new).unwrap()).as_ref(), Ok(&new));
-        let longer = Codec::Compact.encode_bytes(&[], &new).unwrap();
-        assert!(codec.decode_command::<Old>(&longer).is_err());
-        assert_error(
-            codec.decode_command::<Old>(&encode(&new).unwrap()),
-            "unknown field",
-        );
-    }
+    assert_eq!(decode_command(&old).as_ref(), Ok(&new));
+    assert_eq!(decode_command(&encode(&new).unwrap()).as_ref(), Ok(&new));
+    let longer = Codec::Compact.encode_bytes(&[], &new).unwrap();
+    assert!(decode_command::<Old>(&longer).is_err());
+    assert_error(decode_command::<Old>(&encode(&new).unwrap()), "unknown field");
 }
 
 #[test]
