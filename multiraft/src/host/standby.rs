@@ -5,6 +5,9 @@
 //! That also covers a task whose runtime is blocked. A fast machine therefore costs no switch between
 //! threads. After a slow job, the standby thread takes over at once, so that replication runs beside the next
 //! one.
+//!
+//! On an idle node, those looks would cost more than everything else. While the worker only waits for its deadline,
+//! the standby thread therefore *dozes* until just after that deadline, or until a job starts.
 
 use super::clock::HostClock;
 use super::running::{LoopAction, WorkerLoop, run_as_task, run_on_thread};
@@ -46,6 +49,8 @@ struct WatchedWorker<S: RaftStorage, N: RaftNetwork, M: JobMachine> {
     due: Option<Instant>,
     /// Whether an ordinary turn has run since the standby thread last looked.
     has_turned: bool,
+    /// Whether the standby thread dozes, so that the next job must wake it.
+    is_standby_dozing: bool,
 }
 
 impl Host {
@@ -94,6 +99,7 @@ where
                 is_in_job: false,
                 due: Some(Instant(0)),
                 has_turned: false,
+                is_standby_dozing: false,
             })),
         });
         let standby = Arc::clone(&shared);
@@ -150,10 +156,13 @@ where
         };
         let began = turn.now + turn.took;
         watched.is_in_job = true;
+        let is_standby_dozing = std::mem::take(&mut watched.is_standby_dozing);
         drop(slot);
 
         if self.was_slow {
             shared.wakeup.start_standby();
+        } else if is_standby_dozing {
+            shared.wakeup.wake_standby();
         }
         let result = catch_unwind(AssertUnwindSafe(|| M::run(&mut state, &mut job, &shared.clock)));
 
@@ -195,16 +204,11 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
         let mut look_at = self.clock.now() + interval / 4;
         loop {
             let now = self.clock.now();
+            let mut wake_at = look_at;
             if now >= look_at {
                 look_at = now + interval / 4;
-                // A worker that is locked is in a turn, and waiting for it would only slow it down.
-                if self
-                    .slot
-                    .try_lock()
-                    .is_some_and(|mut slot| slot.as_mut().is_some_and(|it| it.is_stalled(now)))
-                {
-                    self.wakeup.start_standby();
-                }
+                let doze_until = self.look(now).map(|due| due.min(now + interval) + interval / 4);
+                wake_at = doze_until.unwrap_or(look_at);
             }
             let action = if self.wakeup.is_standby_on() {
                 self.standby_step()
@@ -214,11 +218,25 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
             match action {
                 LoopAction::Turn => {}
                 LoopAction::Wait(due) => {
-                    thread::park_timeout(due.unwrap_or(look_at).min(look_at) - self.clock.now())
+                    thread::park_timeout(due.unwrap_or(wake_at).min(wake_at) - self.clock.now())
                 }
                 LoopAction::End => return,
             }
         }
+    }
+
+    /// Starts the standby turns if the worker is stalled. Returns the worker's deadline if it only waits for that.
+    fn look(&self, now: Instant) -> Option<Instant> {
+        // A worker that is locked is in a turn, and waiting for it would only slow it down.
+        let mut slot = self.slot.try_lock()?;
+        let watched = slot.as_mut()?;
+        let has_turned = std::mem::take(&mut watched.has_turned);
+        let has_work = watched.has_work(now);
+        if has_work && !has_turned {
+            self.wakeup.start_standby();
+        }
+        watched.is_standby_dozing = !has_work;
+        watched.due.filter(|_| !has_work)
     }
 
     fn standby_step(&self) -> LoopAction {
@@ -245,10 +263,8 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
 }
 
 impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> WatchedWorker<S, N, M> {
-    /// Returns `true` if the worker has work, but has taken no ordinary turn since the last call.
-    fn is_stalled(&mut self, now: Instant) -> bool {
-        let has_turned = std::mem::take(&mut self.has_turned);
-        !has_turned
-            && (self.is_in_job || self.due.is_some_and(|due| due <= now) || !self.inner.inbox.is_empty())
+    /// Returns `true` if the worker is in a job, or needs a turn.
+    fn has_work(&self, now: Instant) -> bool {
+        self.is_in_job || self.due.is_some_and(|due| due <= now) || !self.inner.inbox.is_empty()
     }
 }

@@ -26,6 +26,10 @@ impl Wakeup {
         }
     }
 
+    pub(super) fn wake_standby(&self) {
+        self.standby.get().map(Thread::unpark);
+    }
+
     pub(super) fn is_standby_on(&self) -> bool {
         self.is_standby_on.load(Ordering::Acquire)
     }
@@ -33,7 +37,7 @@ impl Wakeup {
     #[cfg(feature = "node")]
     pub(super) fn start_standby(&self) {
         self.is_standby_on.store(true, Ordering::Release);
-        self.standby.get().map(Thread::unpark);
+        self.wake_standby();
     }
 
     #[cfg(feature = "node")]
@@ -46,7 +50,7 @@ impl Doorbell for Wakeup {
     fn ring(&self) {
         self.wake_worker();
         if self.is_standby_on() {
-            self.standby.get().map(Thread::unpark);
+            self.wake_standby();
         }
     }
 }
