@@ -18,6 +18,7 @@ use crate::limits::{REMOVAL_CHECK_INTERVAL, STATELESS_PATIENCE};
 use crate::machine::{ReportedLease, StateMachine};
 use crate::members::Members;
 use crate::storage::{BatchId, GroupRow};
+use crate::timers::earliest;
 use crate::types::{
     Entry, EntryId, GroupId, Index, Instant, Membership, NodeId, Payload, Refusal, ReplicaEpoch, ReplicaId,
     Ticket, Timestamp,
@@ -491,24 +492,22 @@ impl Group {
 
     /// Returns the earliest time at which the group needs a turn, if any.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let all = [
+        earliest(&[
             self.replica.deadline(),
             self.waiters.in_use().and_then(Waiters::deadline),
             self.upkeep_deadline(),
-        ];
-        all.into_iter().flatten().min()
+        ])
     }
 
     /// Returns the earliest deadline on which `worker::lifecycle` or `worker::splits` acts.
     fn upkeep_deadline(&self) -> Option<Instant> {
         let upkeep = self.upkeep.in_use()?;
-        let all = [
+        earliest(&[
             upkeep.members.departed_at().filter(|_| self.waiters.leads),
             upkeep.uninitialized.map(|heard| heard + STATELESS_PATIENCE),
             self.membership_check_at(),
             upkeep.campaigns.map(|campaigns| campaigns.next),
-        ];
-        all.into_iter().flatten().min()
+        ])
     }
 
     /// Converts the replica's reason for rejecting a request into the refusal that the caller receives.

@@ -78,36 +78,6 @@ pub struct InboxSender {
     shared: Arc<Shared>,
 }
 
-/// An iterator over the events that a drain of the [`Inbox`] took.
-///
-/// It yields storage completions, replica creations, messages, reads, proposals and other control events, in
-/// that order. Events of one class keep the order of their arrival. Creations precede messages because the
-/// first message for a new replica may already be queued.
-pub struct Events<'a> {
-    classes: std::slice::IterMut<'a, Vec<Event>>,
-    current: Option<std::vec::Drain<'a, Event>>,
-}
-
-impl Events<'_> {
-    /// Returns the remaining events of the class that is being drained.
-    pub(crate) fn upcoming(&self) -> &[Event] {
-        self.current.as_ref().map_or(&[], |events| events.as_slice())
-    }
-}
-
-impl Iterator for Events<'_> {
-    type Item = Event;
-
-    fn next(&mut self) -> Option<Event> {
-        loop {
-            if let Some(event) = self.current.as_mut().and_then(Iterator::next) {
-                return Some(event);
-            }
-            self.current = Some(self.classes.find(|class| !class.is_empty())?.drain(..));
-        }
-    }
-}
-
 impl Inbox {
     /// Creates an empty inbox and a sender for it. `bell` is used to wake the worker.
     pub fn new(limits: InboxLimits, bell: Arc<dyn Doorbell>) -> (Inbox, InboxSender) {
@@ -123,8 +93,9 @@ impl Inbox {
         )
     }
 
-    /// Takes all queued events, together with the replicas that other workers have passed to this one.
-    pub(crate) fn drain_all(&mut self) -> (Vec<Relocation>, Events<'_>) {
+    /// Takes all queued events, together with the replicas that other workers have passed to this one. The
+    /// caller must empty each class of events, in order.
+    pub(crate) fn drain_all(&mut self) -> (Vec<Relocation>, &mut [Vec<Event>]) {
         let mut queues = self.shared.queues.lock();
         let arrivals = std::mem::take(&mut queues.arrivals);
         std::mem::swap(&mut queues.classes, &mut self.taken);
@@ -134,11 +105,7 @@ impl Inbox {
         queues.shares = None;
         queues.sleeps = false;
         drop(queues);
-        let events = Events {
-            classes: self.taken.iter_mut(),
-            current: None,
-        };
-        (arrivals, events)
+        (arrivals, &mut *self.taken)
     }
 
     /// Returns `true` if a replica from another worker waits for the next turn.
@@ -167,7 +134,8 @@ impl Inbox {
             )
         };
         arrivals.into_iter().for_each(Relocation::fail_pending);
-        left.into_iter()
+        (*left)
+            .into_iter()
             .flatten()
             .for_each(|event| refuse(event, Refusal::Stopping));
     }
@@ -277,8 +245,10 @@ impl fmt::Debug for InboxSender {
     }
 }
 
-/// One queue for each class of events, in the order in which a turn handles them.
-type Classes = [Vec<Event>; 6];
+/// One queue for each class of events, in the order in which a turn handles them: storage completions, replica
+/// creations, messages, reads, proposals and other control events. Creations precede messages because the first
+/// message for a new replica may already be queued. The box lets a drain swap all queues as one pointer.
+type Classes = Box<[Vec<Event>; 6]>;
 
 const MESSAGES: usize = 2;
 const READS: usize = 3;
@@ -330,7 +300,7 @@ impl Queues {
                 _ => {}
             }
         }
-        for class in &mut self.classes {
+        for class in self.classes.iter_mut() {
             taken.extend(class.extract_if(.., |event| addressee(event) == Some(group)));
         }
         taken

@@ -8,7 +8,7 @@ pub use crate::host::{
     homes::Homes,
     raft::Rafts,
 };
-pub use crate::inbox::{Doorbell, Events, Inbox, InboxSender, SilentBell};
+pub use crate::inbox::{Doorbell, Inbox, InboxSender, SilentBell};
 pub use crate::receiving::{Incoming, Question, Way};
 pub use crate::relocation::Relocation;
 pub use crate::snapshot::{Arrival, HEAD_BYTES_MAX, Offer, Sent, SnapshotEvent};

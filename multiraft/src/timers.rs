@@ -40,6 +40,17 @@ impl Timers {
     }
 }
 
+/// Returns the earliest of some optional deadlines. Each turn calls this several times, and `flatten().min()` needs
+/// five times as many instructions.
+#[inline]
+pub(crate) fn earliest(deadlines: &[Option<Instant>]) -> Option<Instant> {
+    const NEVER: Instant = Instant(u64::MAX);
+    let first = deadlines
+        .iter()
+        .fold(NEVER, |first, due| first.min(due.unwrap_or(NEVER)));
+    (first != NEVER).then_some(first)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

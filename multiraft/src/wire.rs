@@ -439,7 +439,7 @@ pub(crate) fn decode_head(piece: &Bytes) -> Result<SnapshotHead, DecodeError> {
     Ok(SnapshotHead {
         snapshot: reader.entry_id()?,
         membership: reader.membership()?,
-        descriptor: Bytes::copy_from_slice(&piece[reader.at..]),
+        descriptor: Bytes::copy_from_slice(reader.rest),
     })
 }
 
@@ -525,7 +525,8 @@ pub enum DecodeError {
 /// A cursor over a frame that checks every read against the frame's end.
 struct Reader<'a> {
     frame: &'a Bytes,
-    at: usize,
+    /// The unread end of the frame.
+    rest: &'a [u8],
     /// The payload lengths of the append that is being decoded. The allocation is reused for each append.
     lengths: Vec<usize>,
 }
@@ -535,7 +536,7 @@ impl<'a> Reader<'a> {
     fn of_version(frame: &'a Bytes) -> Result<Reader<'a>, DecodeError> {
         let mut reader = Reader {
             frame,
-            at: 0,
+            rest: frame,
             lengths: Vec::new(),
         };
         match reader.byte()? {
@@ -617,9 +618,7 @@ impl<'a> Reader<'a> {
     fn descriptor(&mut self) -> Result<Bytes, DecodeError> {
         let length = self.varint()?;
         let length = self.capped(length, DESCRIPTOR_BYTES_MAX, 1, "descriptor bytes")?;
-        let from = self.at;
-        self.at += length;
-        Ok(Bytes::copy_from_slice(&self.frame[from..self.at]))
+        self.take(length).map(Bytes::copy_from_slice)
     }
 
     fn message(&mut self, kind: u8, term: Term) -> Result<Message, DecodeError> {
@@ -690,6 +689,7 @@ impl<'a> Reader<'a> {
         let count = self.varint()?;
         let count = self.capped(count, ENTRIES_MAX, ENTRY_BYTES_MIN, "entries")?;
         self.lengths.clear();
+        self.lengths.reserve(count);
         let mut entries = Vec::with_capacity(count);
         let mut timestamp = 0;
         let mut index = previous.index;
@@ -742,16 +742,12 @@ impl<'a> Reader<'a> {
     /// Reads the next `length` bytes as a slice of the frame, or as a copy if a slice would pin too much
     /// memory.
     fn block(&mut self, length: usize) -> Result<Bytes, DecodeError> {
-        let from = self.at;
-        if length > self.remaining() {
-            return Err(DecodeError::Truncated);
-        }
-        self.at += length;
+        let block = self.take(length)?;
         let pins = self.frame.len() <= PIN_FRAME_BYTES_MAX || length * PIN_PARTS_MAX >= self.frame.len();
         Ok(if pins {
-            self.frame.slice(from..self.at)
+            self.frame.slice_ref(block)
         } else {
-            Bytes::copy_from_slice(&self.frame[from..self.at])
+            Bytes::copy_from_slice(block)
         })
     }
 
@@ -818,7 +814,16 @@ impl<'a> Reader<'a> {
         Ok(from.wrapping_add((zigzag >> 1) ^ (zigzag & 1).wrapping_neg()))
     }
 
+    #[inline(always)]
     fn varint(&mut self) -> Result<u64, DecodeError> {
+        if let [byte @ ..0x80, rest @ ..] = self.rest {
+            self.rest = rest;
+            return Ok(u64::from(*byte));
+        }
+        self.long_varint()
+    }
+
+    fn long_varint(&mut self) -> Result<u64, DecodeError> {
         let mut value = 0u64;
         for shift in (0..).step_by(7) {
             let byte = self.byte()?;
@@ -834,16 +839,17 @@ impl<'a> Reader<'a> {
     }
 
     fn byte(&mut self) -> Result<u8, DecodeError> {
-        let byte = *self.frame.get(self.at).ok_or(DecodeError::Truncated)?;
-        self.at += 1;
-        Ok(byte)
+        self.array().map(|[byte]| byte)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let rest = &self.frame[self.at..];
-        let array = *rest.first_chunk().ok_or(DecodeError::Truncated)?;
-        self.at += N;
-        Ok(array)
+        let (array, rest) = self.rest.split_first_chunk().ok_or(DecodeError::Truncated)?;
+        self.rest = rest;
+        Ok(*array)
+    }
+
+    fn take(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
+        self.rest.split_off(..length).ok_or(DecodeError::Truncated)
     }
 
     /// Checks that `count` is at most `max`, and that the remaining bytes can hold that many items of `each`
@@ -856,7 +862,7 @@ impl<'a> Reader<'a> {
     }
 
     fn remaining(&self) -> usize {
-        self.frame.len() - self.at
+        self.rest.len()
     }
 }
 

@@ -64,7 +64,7 @@ pub use transfers::{TransferPhase, TransferStatus};
 use crate::counters::Counters;
 use crate::event::Event;
 use crate::group::Group;
-use crate::inbox::{Events, Inbox, InboxSender};
+use crate::inbox::{Inbox, InboxSender};
 use crate::limits::{APPEND_BYTES_MAX, READS_BYTES_SOFT, READS_TIME_SOFT, WAKES_PER_HEARTBEAT_MAX};
 use crate::machine::StateMachine;
 use crate::network::RaftNetwork;
@@ -72,7 +72,7 @@ use crate::room::Allowance;
 use crate::shipping::SnapshotSender;
 use crate::storage::{RaftStorage, RestoredGroup};
 use crate::terms::Terms;
-use crate::timers::Timers;
+use crate::timers::{Timers, earliest};
 use crate::types::{GroupId, Instant, Timestamp};
 use crate::waiters::Waiters;
 use applying::ApplyState;
@@ -261,7 +261,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
     /// Panics if the storage or the state machine breaks its contract, for example by completing batches out
     /// of order.
     pub fn turn(&mut self, inbox: &mut Inbox, clock: &impl Clock) -> Turn {
-        let (arrivals, events) = inbox.drain_all();
+        let (arrivals, classes) = inbox.drain_all();
         self.touched.clear();
         self.node_leases.unvisited.clear();
         // Read the clock only after draining the inbox, so that a pause of the process between these two
@@ -270,7 +270,9 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         let is_new_interval = self.check_liveness();
         self.adopt_all(arrivals);
         self.resume_postponed();
-        self.dispatch_all(events);
+        for events in classes.iter_mut().filter(|events| !events.is_empty()) {
+            self.dispatch_all(events);
+        }
         if is_new_interval {
             self.review_writers();
             self.review_elections();
@@ -378,21 +380,18 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         self.counters.turns += 1;
     }
 
-    /// Handles `events`, or postpones those that must wait for a running job.
-    fn dispatch_all(&mut self, mut events: Events<'_>) {
-        let mut requests = 0;
-        while let Some(event) = events.next() {
-            if requested_group(&event).is_some() {
-                let upcoming = std::iter::once(&event).chain(events.upcoming());
-                self.prefetch_next(requests, upcoming, Reach::Replica, requested_group);
-                requests += 1;
+    /// Removes and handles the `events` of one class, or postpones those that must wait for a running job.
+    fn dispatch_all(&mut self, events: &mut Vec<Event>) {
+        let are_requests = events.first().and_then(requested_group).is_some();
+        let mut events = events.drain(..);
+        for at in 0.. {
+            if are_requests {
+                self.prefetch_next(at, events.as_slice(), Reach::Replica, requested_group);
             }
-            let event = match self.standby() {
-                Some(jobs) => jobs.postpone(event),
-                None => Some(event),
-            };
-            if let Some(event) = event {
-                self.dispatch(event);
+            let Some(event) = events.next() else { break };
+            match self.standby() {
+                Some(jobs) if Jobs::must_wait(&event) => jobs.postpone(event),
+                _ => self.dispatch(event),
             }
         }
     }
@@ -558,7 +557,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
         turn.now = self.moment.now;
         turn.took = clock.now() - turn.now;
         turn.deadline = if self.busy.groups.is_empty() {
-            [
+            earliest(&[
                 self.timers.next(),
                 self.liveness.due(),
                 self.barred_check_at(),
@@ -567,10 +566,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                 self.strays.due,
                 self.shipping.deadline(),
                 self.transfers.due,
-            ]
-            .into_iter()
-            .flatten()
-            .min()
+            ])
         } else {
             Some(self.moment.now)
         };

@@ -34,8 +34,7 @@ impl Default for HostClock {
 
 impl Clock for HostClock {
     fn now(&self) -> Instant {
-        let elapsed = simulated::elapsed().unwrap_or_else(|| self.origin.elapsed());
-        Instant(u64::try_from(elapsed.as_nanos()).expect("centuries of uptime"))
+        Instant(simulated::elapsed().map_or_else(|| self.origin.elapsed_nanos(), nanos))
     }
 
     /// Returns the wall time in milliseconds since 1970. An earlier time is reported as 0, which is harmless
@@ -48,19 +47,23 @@ impl Clock for HostClock {
     }
 }
 
-/// A point in monotonic time, measured since the machine booted.
+fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).expect("centuries of uptime")
+}
+
+/// A point in monotonic time, in nanoseconds since the machine booted.
 #[cfg(target_os = "linux")]
 #[derive(Clone, Copy, Debug)]
-struct BootInstant(Duration);
+struct BootInstant(u64);
 
 #[cfg(target_os = "linux")]
 impl BootInstant {
     fn now() -> BootInstant {
         static GUARD: JumpGuard = JumpGuard::new();
-        BootInstant(Duration::from_nanos(GUARD.read(since_boot)))
+        BootInstant(GUARD.read(since_boot))
     }
 
-    fn elapsed(self) -> Duration {
+    fn elapsed_nanos(self) -> u64 {
         BootInstant::now().0.saturating_sub(self.0)
     }
 }
@@ -121,8 +124,7 @@ impl JumpGuard {
 #[cfg(target_os = "linux")]
 fn since_boot() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-    let now = Duration::try_from(now).expect("no start lies ahead");
-    u64::try_from(now.as_nanos()).expect("centuries of uptime")
+    u64::try_from(now.tv_sec * 1_000_000_000 + now.tv_nsec).expect("no start lies ahead")
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -136,8 +138,8 @@ impl BootInstant {
         BootInstant(std::time::Instant::now())
     }
 
-    fn elapsed(self) -> Duration {
-        self.0.elapsed()
+    fn elapsed_nanos(self) -> u64 {
+        nanos(self.0.elapsed())
     }
 }
 

@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 impl Inbox {
     /// Takes all queued events.
-    pub(crate) fn drain(&mut self) -> Events<'_> {
+    pub(crate) fn drain(&mut self) -> std::vec::IntoIter<Event> {
         let (arrivals, events) = self.drain_all();
         // Only a worker can run a replica, and a worker does not call this method.
         arrivals.into_iter().for_each(Relocation::fail_pending);
-        events
+        Vec::from_iter(events.iter_mut().flat_map(std::mem::take)).into_iter()
     }
 
     fn queued_messages(&self) -> usize {

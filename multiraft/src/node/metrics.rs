@@ -41,7 +41,12 @@ impl Observer for Tallies {
                 "writes are refused because disk space is short here or on too many voters"
             );
         }
-        before.clone_from(counters);
+        // Copying the map allocates, and it rarely changes.
+        let mut ignored = std::mem::take(&mut before.ignored);
+        if ignored != counters.ignored {
+            ignored.clone_from(&counters.ignored);
+        }
+        *before = Counters { ignored, ..*counters };
         drop(before);
         for (group, _) in turn.leadership.iter().filter(|(_, change)| change.is_self) {
             tracing::debug!(group = group.0, "this node became the leader");

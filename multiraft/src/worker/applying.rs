@@ -95,16 +95,18 @@ impl ApplyState {
         queue.committed.push((id, entries));
     }
 
-    /// Removes the committed entries in the order in which they should be applied, each with its queue's
-    /// number.
-    pub(super) fn take_committed(&mut self) -> impl Iterator<Item = (usize, GroupId, Entries)> {
-        self.queues.iter_mut().enumerate().flat_map(|(number, queue)| {
+    /// Removes the committed entries in the order in which they should be applied, and passes each batch to
+    /// `take` with the number of its queue.
+    pub(super) fn take_committed(&mut self, mut take: impl FnMut(usize, GroupId, Entries)) {
+        for (number, queue) in self.queues.iter_mut().enumerate() {
             queue.rotate();
-            queue
-                .committed
-                .drain(..)
-                .map(move |(id, entries)| (number, id, entries))
-        })
+            if queue.committed.is_empty() {
+                continue;
+            }
+            for (id, entries) in queue.committed.drain(..) {
+                take(number, id, entries);
+            }
+        }
     }
 
     pub(super) fn discard_committed(&mut self) {

@@ -162,22 +162,25 @@ impl Jobs {
         std::mem::take(&mut self.has_saved)
     }
 
-    /// Returns `event`, unless it must wait for an ordinary turn.
-    pub(super) fn postpone(&mut self, event: Event) -> Option<Event> {
+    /// Returns `true` if `event` must wait for an ordinary turn.
+    pub(super) fn must_wait(event: &Event) -> bool {
         match event {
             #[cfg(test)]
-            Event::Snapshot(_) if SEEDED_BUG.get() == Some(StandbyBug::AcceptsSnapshots) => {
-                return Some(event);
-            }
-            Event::Notices { .. } if self.postponed().len() >= POSTPONED_SOFT => {}
+            Event::Snapshot(_) if SEEDED_BUG.get() == Some(StandbyBug::AcceptsSnapshots) => false,
             Event::Notices { .. }
             | Event::Snapshot(_)
             | Event::Control(
                 Control::Create(_) | Control::Campaign(_) | Control::Remove { .. } | Control::Bar(_),
-            ) => self.postponed().push(event),
-            event => return Some(event),
+            ) => true,
+            _ => false,
         }
-        None
+    }
+
+    /// Keeps `event` for the next ordinary turn, unless it has notices and too many events wait.
+    pub(super) fn postpone(&mut self, event: Event) {
+        if !matches!(event, Event::Notices { .. }) || self.postponed().len() < POSTPONED_SOFT {
+            self.postponed().push(event);
+        }
     }
 }
 
@@ -227,7 +230,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
             return jobs.skipped.extend(touched);
         }
         let job = &mut jobs.next;
-        for (queue, id, entries) in self.applying.take_committed() {
+        self.applying.take_committed(|queue, id, entries| {
             if let (Some(group), Some(last)) = (self.groups.get(&id), entries.last()) {
                 let first = job.tickets.len();
                 job.tickets.extend(group.waiters.tickets(last.id.index));
@@ -242,7 +245,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: StateMachine> Worker<S, N, M> {
                     commands: CommandTime::default(),
                 });
             }
-        }
+        });
         for id in touched {
             // The store may delete the old rows as soon as a snapshot is installed, even during a job.
             if let Some(group) = self.groups.get_mut(id).filter(|group| !group.is_installing()) {
