@@ -9,6 +9,7 @@ pub use crate::host::{
     raft::Rafts,
 };
 pub use crate::inbox::{Doorbell, Inbox, InboxSender, SilentBell};
+pub use crate::machine::{LeasedReads, Loads, Quarantine, Relocations, Splits};
 pub use crate::receiving::{Incoming, Question, Way};
 pub use crate::relocation::Relocation;
 pub use crate::snapshot::{Arrival, HEAD_BYTES_MAX, Offer, Sent, SnapshotEvent};

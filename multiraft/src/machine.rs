@@ -38,12 +38,9 @@ pub enum Queried {
 /// memory, because the log before it will be discarded. [`clock`](Self::clock) must survive a restart.
 ///
 /// The methods run inside the worker's turns, so a slow call delays heartbeats and all groups of the worker.
-///
-/// A machine that implements [`Loads`], [`Splits`], [`Relocations`], [`LeasedReads`] or [`Quarantine`] must return
-/// `Some(self)` from the method of the same name. The result must never change.
 pub trait StateMachine {
     /// Applies committed entries in order. The worker passes each entry exactly once. Must push exactly one
-    /// answer per entry onto `answers`, which may already hold those of [`try_apply`](Loads::try_apply). The answer is
+    /// answer per entry onto `answers`, which may already hold earlier answers. The answer is
     /// empty for an entry without a command.
     fn apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>);
     /// Returns `true` if a quiescent follower of `group` may apply the committed `command` a few tenths of a second
@@ -135,23 +132,31 @@ pub trait StateMachine {
     /// that the new state reflects.
     fn install(&mut self, group: GroupId, descriptor: &Bytes, snapshot: EntryId);
 
+    // Only Flotilla's server has the following abilities. A machine that implements the trait of one must return
+    // `Some(self)` from its method, and the result must never change.
+
     /// Returns this machine if it loads rows in the background.
+    #[doc(hidden)]
     fn loads(&mut self) -> Option<&mut dyn Loads> {
         None
     }
     /// Returns this machine if it splits groups.
+    #[doc(hidden)]
     fn splits(&mut self) -> Option<&mut dyn Splits> {
         None
     }
     /// Returns this machine if it moves groups between workers.
+    #[doc(hidden)]
     fn relocations(&mut self) -> Option<&mut dyn Relocations> {
         None
     }
     /// Returns this machine if it lets other threads read its state.
+    #[doc(hidden)]
     fn leased_reads(&mut self) -> Option<&mut dyn LeasedReads> {
         None
     }
     /// Returns this machine if it remembers quarantined replicas.
+    #[doc(hidden)]
     fn quarantine(&mut self) -> Option<&mut dyn Quarantine> {
         None
     }

@@ -45,8 +45,6 @@
 //!    frames that may be sent only after its fsync.
 //! 6. Send the frames and submit the batch.
 //! 7. Apply the committed entries, evaluate the reads whose index is applied, and deliver the answers.
-//!    Entries and reads that need the disk wait for a later turn ([`Loads::prepare`],
-//!    [`Loads::try_query`]), and reads may overtake such entries ([`Loads::try_query_ahead`]).
 //! 8. If the store wants a checkpoint, freeze the state machine, and then give the store one row for each
 //!    changed group.
 //!
@@ -89,10 +87,10 @@ pub(crate) use {
 
 pub use crate::event::Control;
 pub use crate::inbox::InboxLimits;
-pub use crate::machine::{
-    LeasedReads, LoadId, Loads, Quarantine, Queried, ReleasedState, Relocations, SplitChild, Splits,
-    StateMachine, Unapplied,
-};
+pub use crate::machine::{Queried, StateMachine};
+// Release 0.1.4 had these types here. Only the traits in `internal` use them.
+#[doc(hidden)]
+pub use crate::machine::{LoadId, ReleasedState, SplitChild, Unapplied};
 pub use crate::receiving::Snapshots;
 pub use crate::types::{AnswerSink, Outcome, Refusal, Ticket};
 pub use crate::worker::{Clock, TransferPhase, TransferStatus, Turn, WorkerOptions};

@@ -42,7 +42,7 @@ use installs::Installs;
 use leases::LeaseHandle;
 use loads::RangeCounters;
 use long_entries::{LongEntries, LongEntry};
-use multiraft::host::{self, LeasedReads, Quarantine, Relocations, Splits};
+use multiraft::internal::{self, LeasedReads, Quarantine, Relocations, Splits};
 use multiraft::{
     CutId, Entry, EntryId, GroupId, Index, Instant, LoadId, NodeId, Payload, Queried, ReleasedState,
     ReplicaId, RestoredGroup, SplitChild, StateMachine, Term, Timestamp, Unapplied,
@@ -496,7 +496,7 @@ impl StateMachine for Machine {
         self.open(group, descriptor, snapshot);
     }
 
-    fn loads(&mut self) -> Option<&mut dyn host::Loads> {
+    fn loads(&mut self) -> Option<&mut dyn internal::Loads> {
         Some(self)
     }
 
@@ -517,7 +517,7 @@ impl StateMachine for Machine {
     }
 }
 
-impl host::Loads for Machine {
+impl internal::Loads for Machine {
     fn try_apply(&mut self, group: GroupId, entries: &[Entry], answers: &mut Vec<Bytes>) {
         let mut pass = Pass::new(Reads::CacheOnly, usize::MAX);
         self.apply_cached(group, entries, &mut pass, answers);

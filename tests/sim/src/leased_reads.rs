@@ -21,7 +21,7 @@ use flotilla_kv::record::Record;
 use flotilla_range::apply::Machine;
 use flotilla_range::seams::{self, Check};
 use flotilla_router::service::{DirectReads, Service};
-use multiraft::host::LeasedReads;
+use multiraft::internal::LeasedReads;
 use multiraft::{GroupId, Lease, NodeId, Turn};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

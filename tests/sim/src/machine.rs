@@ -11,7 +11,7 @@ use super::spans::observer::{Frontier, Observation};
 use bytes::Bytes;
 use flotilla_history::rng::fold;
 use flotilla_meta::descriptor::RangeDescriptor;
-use multiraft::host::{LeasedReads, Loads, Relocations, Splits};
+use multiraft::internal::{LeasedReads, Loads, Relocations, Splits};
 use multiraft::{
     CutId, Entry, EntryId, GroupId, Instant, LoadId, Membership, NodeId, Payload, Queried, ReleasedState,
     ReplicaId, SplitChild, StateMachine, Timestamp, Unapplied,

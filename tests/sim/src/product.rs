@@ -28,7 +28,7 @@ use flotilla_range::merge::{self, Merge};
 use flotilla_range::split::{self, Split};
 use flotilla_range::view::View;
 use flotilla_telemetry::metrics::{Identity, Metrics};
-use multiraft::host::{LeasedReads, Loads, Relocations, Splits};
+use multiraft::internal::{LeasedReads, Loads, Relocations, Splits};
 use multiraft::{
     CutId, Entry, EntryId, GroupId, Instant, LoadId, NodeId, Payload, Queried, ReleasedState, ReplicaId,
     RestoredGroup, SplitChild, StateMachine, Timestamp, Unapplied,

@@ -12,8 +12,7 @@ use flotilla_router::service::{
     DirectReads, Kind, Request, Service, Source, Target, callback_ticket, oneshot_ticket,
 };
 use flotilla_telemetry::metrics::Api;
-use multiraft::host::{LeasedReads, Relocations};
-use multiraft::internal::Event;
+use multiraft::internal::{Event, LeasedReads, Relocations};
 use multiraft::{Instant, NodeId, Outcome, Payload, Queried, ReadPolicy, StateMachine, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

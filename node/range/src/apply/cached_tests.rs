@@ -5,7 +5,7 @@ use super::testing::{GROUP, KEYS, LARGE_BYTES, UncachedGroup, entries, name, put
 use super::*;
 use crate::audit;
 use flotilla_kv::{Command, Condition, KeyCommand, Lifetime, MultiGet, Query, Scan, Slice, StringCommand};
-use multiraft::host::Loads as _;
+use multiraft::internal::Loads as _;
 use store_redb::testing::memtable_operations;
 
 impl UncachedGroup {

@@ -6,7 +6,7 @@ use flotilla_kv::spans::protocol::{Action, Adoption, Body, Reply};
 use flotilla_kv::txn::protocol::{Attempt, Lock, Resolve};
 use flotilla_kv::types::set::SetOperation;
 use flotilla_kv::{Operation, Slice, StringCommand};
-use multiraft::host::Loads as _;
+use multiraft::internal::Loads as _;
 use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, Sender, channel};
 

@@ -5,7 +5,7 @@
 use super::*;
 use flotilla_kv::{Slice, StringCommand};
 use flotilla_telemetry::metrics::Identity;
-use multiraft::host::Loads as _;
+use multiraft::internal::Loads as _;
 use multiraft::{
     BatchId, Birth, Completion, CompletionSink, GroupRow, GroupWrite, LogBatch, Membership, RaftStorage,
     ReplicaEpoch, WriteId,
