@@ -40,7 +40,7 @@ select_section() {
     cloud) limit=900 run=("$here/sustained.py" "$FLOTILLA" cloud --seconds 10 --load-seconds 180 --settle-seconds 20
         --kvrocks kvrocks) ;;
     library) limit=900 run=(env RUNTIMES=current-thread CPUS="0,1" ROUNDS=3 SECONDS_EACH=1 IDLE=3 "$here/raft.sh" writers batches groups) ;;
-    library-real) limit=1800 run=(env RUNTIMES=current-thread CPUS="0,1" ROUNDS=3 DATA="$data" "$here/raft.sh" real) ;;
+    library-real) limit=3000 run=(env RUNTIMES=current-thread CPUS="0,1" ROUNDS=3 DATA="$data" "$here/raft.sh" real real_groups) ;;
     *) echo "unknown section $1: use ${defaults[*]}, deletes, cloud, library or library-real" >&2 && exit 2 ;;
     esac
 }

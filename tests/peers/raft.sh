@@ -9,6 +9,7 @@
 #     batches    4 writers of one group, each with 256 commands per call
 #     groups     1,000 groups: memory per replica, CPU while nothing happens, then 1,000 writers spread over them
 #     real       1, 64 and 1,024 writers of one group in three processes, with disks and loopback sockets
+#     real_groups    as `real`, with 1,024 writers spread over 100 and 1,000 groups
 # Environment, with defaults:
 #   ROUNDS=5   SECONDS_EACH=10   WRITERS="1 64 1024"   IDLE=10   HEARTBEAT=50   GROUPS_HEARTBEAT=500
 #   CPUS="0 0,1"           the CPU lists for taskset; every case runs once with each
@@ -22,7 +23,7 @@ root=$(cd "$here/../.." && pwd)
 target=${CARGO_TARGET_DIR:-$root/target}
 binaries=${RAFT_BENCH:-$target/raft/release}
 rounds=${ROUNDS:-5} seconds=${SECONDS_EACH:-10} writers=${WRITERS:-1 64 1024} idle=${IDLE:-10} heartbeat=${HEARTBEAT:-50}
-cpu_lists=${CPUS:-0 0,1} data=${DATA:-$target} benches=${*:-writers batches groups real}
+cpu_lists=${CPUS:-0 0,1} data=${DATA:-$target} benches=${*:-writers batches groups real real_groups}
 runtimes=${RUNTIMES:-current-thread multi-thread} fill=${FILL:-72}
 for runtime in $runtimes; do
     case $runtime in
@@ -91,12 +92,16 @@ bench_groups() {
     done
 }
 
-bench_real() {
-    local round count
+require_disk() {
     mkdir -p "$data"
     case $(stat -f -c %T "$data") in
         tmpfs | ramfs) echo "$data is in memory: set DATA to a directory on a disk" >&2; exit 1 ;;
     esac
+}
+
+bench_real() {
+    local round count
+    require_disk
     for round in $(seq "$rounds"); do
         for count in $writers; do
             contest real "$count writers" "$round" --writers "$count" --fill "$fill" --dir "$data"
@@ -104,10 +109,20 @@ bench_real() {
     done
 }
 
+bench_real_groups() {
+    local round count heartbeat=${GROUPS_HEARTBEAT:-500}
+    require_disk
+    for round in $(seq "$rounds"); do
+        for count in 100 1000; do
+            contest real "$count groups" "$round" --groups "$count" --writers 1024 --fill "$fill" --dir "$data"
+        done
+    done
+}
+
 # Builds the binaries. It skips those that no chosen bench needs, because each takes minutes.
 build() {
     local wanted=()
-    if [ "$benches" != real ]; then wanted+=(--bin bench-multiraft --bin bench-openraft); fi
+    if [[ " $benches " =~ \ (writers|batches|groups)\  ]]; then wanted+=(--bin bench-multiraft --bin bench-openraft); fi
     if [[ $benches == *real* ]]; then wanted+=(--bin bench-multiraft-real --bin bench-openraft-real); fi
     CARGO_TARGET_DIR=$target/raft cargo build --release --manifest-path "$here/raft/Cargo.toml" "${wanted[@]}" >&2
 }

@@ -10,12 +10,16 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
+use tokio::task::JoinSet;
 
 /// The time that a run may take for its start and its verification.
 const OVERHEAD_MAX: Duration = Duration::from_secs(120);
+/// The number of groups that are bootstrapped at once, so that they share their syncs.
+const BOOTSTRAPS_MAX: usize = 32;
 /// The request for a follower's CPU time. Any other number requests the state of that group.
 const GET_CPU_TIME: u64 = u64::MAX;
 
@@ -46,8 +50,7 @@ where
 {
     if let Some(member) = layout.member {
         processes::exit_on_failure();
-        let groups = plan.groups;
-        crate::run(plan, join(member, groups, start(member, layout.addresses())))
+        crate::run(plan, join(member, start(member, layout.addresses())))
     }
     let result = if plan.batch.is_none() && plan.idle.is_zero() {
         processes::supervise(&layout, plan.seconds * 2 + OVERHEAD_MAX, R::prepare)
@@ -61,9 +64,8 @@ where
 }
 
 /// Starts a member, and returns it as the leader if it is member 0. On a follower, this never returns.
-async fn join<R: Replica>(member: usize, groups: usize, start: impl Future<Output = Vec<R>>) -> Leader<R> {
+async fn join<R: Replica>(member: usize, start: impl Future<Output = Vec<R>>) -> Leader<R> {
     let replicas = start.await;
-    assert_eq!(replicas.len(), groups, "this benchmark does not support --groups");
     if member != 0 {
         let Err(error) = serve(member, &replicas).await;
         panic!("member {member} cannot respond to the driver: {error}");
@@ -72,8 +74,12 @@ async fn join<R: Replica>(member: usize, groups: usize, start: impl Future<Outpu
         // pace: Poll until both followers have started. The supervisor enforces the timeout.
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    for replica in &replicas {
-        replica.lead().await;
+    let replicas: Vec<Arc<R>> = replicas.into_iter().map(Arc::new).collect();
+    for chunk in replicas.chunks(BOOTSTRAPS_MAX) {
+        let lead = |replica: Arc<R>| async move { replica.lead().await };
+        JoinSet::from_iter(chunk.iter().cloned().map(lead))
+            .join_all()
+            .await;
     }
     Leader(replicas)
 }
@@ -105,7 +111,7 @@ async fn fetch<T: DeserializeOwned>(member: usize, request: u64) -> io::Result<T
 }
 
 /// Member 0, through which the driver reaches all groups.
-struct Leader<R>(Vec<R>);
+struct Leader<R>(Vec<Arc<R>>);
 
 impl<R: Replica> Cluster for Leader<R> {
     type BatchWriter = Infallible;

@@ -1,8 +1,10 @@
 //! An openraft network over TCP, which sends append requests without waiting for earlier responses.
 //!
 //! openraft creates separate links for replication and for heartbeats, and each keeps its connection. The sockets
-//! are polled in openraft's own tasks. Requests have no timeout, because the supervisor ends a run that hangs.
+//! are polled in openraft's own tasks. If there are several groups, their links are channels of one connection to
+//! each member instead. Requests have no timeout, because the supervisor ends a run that hangs.
 
+use crate::multiplexer::Multiplexer;
 use crate::wire::{Connection, MESSAGES_PER_WRITE, Request};
 use bench_driver::Totals;
 use bench_openraft::Types;
@@ -18,7 +20,9 @@ use openraft::{AnyError, EmptyNode, OptionalSend, RaftNetworkFactory, RaftNetwor
 use serde::de::DeserializeOwned;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use tokio::net::TcpStream;
+use tokio::sync::OnceCell;
 
 /// The number of requests in flight at which a link stops sending. Their responses fit into the socket's buffers,
 /// so the two ends never both wait to write.
@@ -26,15 +30,46 @@ const IN_FLIGHT_MAX: usize = 1024;
 
 type RpcResult<T> = Result<T, RPCError<Types>>;
 
-/// The addresses of all members.
-pub struct Network(pub Vec<SocketAddr>);
+/// The way to one member's process.
+pub struct Peer {
+    address: SocketAddr,
+    /// The connection that all groups share, or `None` if each link has its own.
+    shared: Option<OnceCell<Arc<Multiplexer>>>,
+}
+
+impl Peer {
+    pub fn new(address: SocketAddr, is_shared: bool) -> Peer {
+        let shared = is_shared.then(OnceCell::new);
+        Peer { address, shared }
+    }
+
+    async fn connect(&self) -> io::Result<Connection> {
+        let Some(shared) = &self.shared else {
+            return Connection::new(TcpStream::connect(self.address).await?);
+        };
+        let start = || async {
+            let stream = TcpStream::connect(self.address).await?;
+            Multiplexer::start(stream, |_| unreachable!("a server opens no channel"))
+        };
+        Ok(Connection::on_channel(
+            shared.get_or_try_init(start).await?.open(),
+        ))
+    }
+}
+
+/// One group's way to all members.
+pub struct Network {
+    pub group: usize,
+    pub peers: Vec<Arc<Peer>>,
+}
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, _node: &EmptyNode) -> Link {
         Link {
-            address: self.0[target as usize],
+            group: self.group,
+            peer: Arc::clone(&self.peers[target as usize]),
             idle: None,
         }
     }
@@ -42,14 +77,16 @@ impl RaftNetworkFactory<Types> for Network {
 
 /// A client of one member.
 pub struct Link {
-    address: SocketAddr,
+    group: usize,
+    peer: Arc<Peer>,
     /// The connection of the previous stream of appends, if all of its requests succeeded.
     idle: Option<Connection>,
 }
 
 impl Link {
     async fn connect(&self, request: Request) -> io::Result<Connection> {
-        let mut connection = Connection::new(TcpStream::connect(self.address).await?)?;
+        let mut connection = self.peer.connect().await?;
+        connection.writer.push(&self.group);
         connection.writer.push(&request);
         connection.writer.flush().await?;
         Ok(connection)

@@ -3,6 +3,9 @@
 //! One thread takes all waiting records, and stores them with one `pwrite` and one `fdatasync`. Each such batch
 //! starts with its generation and its length, and ends with a CRC-32. A checkpoint starts a new generation in the
 //! other half of the file, so the previous generation stays intact until the checkpoint is durable.
+//!
+//! If several groups share the journal, they write no checkpoints, and a new generation starts whenever a half is
+//! full. A real log would have to save each group before that, so this omission favours openraft.
 
 use bench_openraft::Types;
 use openraft::storage::IOFlushed;
@@ -26,11 +29,16 @@ pub struct Job {
 }
 
 /// The handle to the thread that writes the file.
-pub struct Journal(Sender<Job>);
+#[derive(Clone)]
+pub struct Journal {
+    jobs: Sender<Job>,
+    /// Whether several groups write to the file.
+    pub is_shared: bool,
+}
 
 impl Journal {
     /// Creates the file `name` in the current directory, and starts its thread.
-    pub fn create(name: &str) -> io::Result<Journal> {
+    pub fn create(name: &str, is_shared: bool) -> io::Result<Journal> {
         let mut file = File::create_new(name)?;
         // After `fallocate` alone, a sync would still have to update the file's extents. Larger writes could
         // create large folios in the page cache, which make a small sync more expensive.
@@ -40,17 +48,20 @@ impl Journal {
         file.sync_all()?;
         File::open(".")?.sync_all()?;
         let (sender, jobs) = mpsc::channel();
-        std::thread::spawn(move || write_batches(&file, &jobs).expect("the log can be written"));
-        Ok(Journal(sender))
+        std::thread::spawn(move || write_batches(&file, &jobs, is_shared).expect("the log can be written"));
+        Ok(Journal {
+            jobs: sender,
+            is_shared,
+        })
     }
 
     /// Queues `job` behind all earlier ones, without blocking.
     pub fn submit(&self, job: Job) {
-        self.0.send(job).expect("the journal's thread runs");
+        self.jobs.send(job).expect("the journal's thread runs");
     }
 }
 
-fn write_batches(file: &File, jobs: &Receiver<Job>) -> io::Result<()> {
+fn write_batches(file: &File, jobs: &Receiver<Job>, is_shared: bool) -> io::Result<()> {
     let mut generation = 1_u32;
     let mut used = 0;
     let mut batch = Vec::new();
@@ -59,7 +70,9 @@ fn write_batches(file: &File, jobs: &Receiver<Job>) -> io::Result<()> {
         batch.push(first);
         batch.extend(jobs.try_iter());
         let checkpoint = batch.iter().rposition(|job| job.is_checkpoint);
-        if checkpoint.is_some() {
+        let length: usize = batch.iter().map(|job| job.record.len()).sum();
+        let is_full = used + length + FRAMING_BYTES > HALF_BYTES;
+        if checkpoint.is_some() || is_shared && is_full {
             generation += 1;
             used = 0;
         }

@@ -30,6 +30,7 @@ enum Record<'a> {
 }
 
 pub struct DurableLog {
+    group: usize,
     memory: Log,
     journal: Journal,
     /// The source of the snapshot in a checkpoint.
@@ -41,8 +42,9 @@ pub struct DurableLog {
 }
 
 impl DurableLog {
-    pub fn new(journal: Journal, machine: Machine) -> DurableLog {
+    pub fn new(group: usize, journal: Journal, machine: Machine) -> DurableLog {
         DurableLog {
+            group,
             memory: Log::default(),
             journal,
             machine,
@@ -54,7 +56,7 @@ impl DurableLog {
     /// Queues `record` for the journal, which calls `callback` when the record is durable.
     fn submit(&mut self, record: &Record<'_>, callback: IOFlushed<Types>) {
         self.buffer.clear();
-        wire::encode(record, &mut self.buffer);
+        wire::encode(&(self.group, record), &mut self.buffer);
         self.written += self.buffer.len() + FRAMING_BYTES;
         self.journal.submit(Job {
             record: self.buffer.clone(),
@@ -108,7 +110,7 @@ impl RaftLogStorage<Types> for DurableLog {
         I: IntoIterator<Item = EntryOf<Types>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        if self.written >= BYTES_PER_CHECKPOINT {
+        if self.written >= BYTES_PER_CHECKPOINT && !self.journal.is_shared {
             self.checkpoint().await?;
         }
         let entries: Vec<EntryOf<Types>> = entries.into_iter().collect();

@@ -3,13 +3,14 @@
 mod client;
 mod journal;
 mod log;
+mod multiplexer;
 mod server;
 mod wire;
 
 use bench_driver::{Layout, MEMBERS, Plan, Put, Replica, Totals};
 use bench_openraft::{Machine, Member, config};
 use clap::Parser;
-use client::Network;
+use client::{Network, Peer};
 use journal::Journal;
 use log::DurableLog;
 use openraft::{Config, EmptyNode, Raft};
@@ -36,28 +37,39 @@ struct Arguments {
 fn main() {
     let Arguments { plan, layout, eager } = Arguments::parse();
     let config = config(&plan, eager, KEPT_ENTRIES);
-    let start = |member, addresses| async move { vec![Server::start(member, addresses, config).await] };
-    bench_driver::run_real(plan, layout, start)
+    let groups = plan.groups;
+    bench_driver::run_real(plan, layout, |member, addresses| {
+        start(member, addresses, groups, config)
+    })
 }
 
-/// The member of this process.
+/// This process's member of one group.
 struct Server {
     raft: Member,
     machine: Machine,
 }
 
-impl Server {
-    async fn start(member: usize, addresses: Vec<SocketAddr>, config: Arc<Config>) -> Server {
-        let listener = TcpListener::bind(addresses[member]).await;
-        let listener = listener.expect("the port is free");
-        let journal = Journal::create(&format!("log-{member}")).expect("the log file is created");
+/// Starts this process's member of each group. Several groups share one journal, and one connection to each peer.
+async fn start(member: usize, addresses: Vec<SocketAddr>, groups: usize, config: Arc<Config>) -> Vec<Server> {
+    let is_shared = groups > 1;
+    let listener = TcpListener::bind(addresses[member]).await;
+    let listener = listener.expect("the port is free");
+    let journal = Journal::create(&format!("log-{member}"), is_shared).expect("the log file is created");
+    let peer = |address| Arc::new(Peer::new(address, is_shared));
+    let peers: Vec<Arc<Peer>> = addresses.into_iter().map(peer).collect();
+    let mut servers = Vec::with_capacity(groups);
+    for group in 0..groups {
         let machine = Machine::default();
-        let log = DurableLog::new(journal, machine.clone());
-        let raft = Raft::new(member as u64, config, Network(addresses), log, machine.clone());
+        let log = DurableLog::new(group, journal.clone(), machine.clone());
+        let peers = peers.clone();
+        let network = Network { group, peers };
+        let raft = Raft::new(member as u64, Arc::clone(&config), network, log, machine.clone());
         let raft = raft.await.expect("the member starts");
-        tokio::spawn(server::listen(listener, raft.clone()));
-        Server { raft, machine }
+        servers.push(Server { raft, machine });
     }
+    let members = servers.iter().map(|server| server.raft.clone()).collect();
+    tokio::spawn(server::listen(listener, members, is_shared));
+    servers
 }
 
 impl Replica for Server {

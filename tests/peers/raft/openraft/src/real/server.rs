@@ -1,5 +1,6 @@
-//! Passes the requests from TCP connections to this process's member, and sends its responses back.
+//! Passes the requests from TCP connections to this process's members, and sends their responses back.
 
+use crate::multiplexer::Multiplexer;
 use crate::wire::{Connection, MESSAGES_PER_WRITE, Reader, Request};
 use bench_driver::Totals;
 use bench_openraft::{Member, Types};
@@ -7,24 +8,33 @@ use futures::stream::{self, BoxStream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use openraft::type_config::alias::SnapshotOf;
 use std::io;
-use tokio::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use tokio::net::TcpListener;
 
-/// Serves each connection in its own task. An I/O error ends only that connection.
-pub async fn listen(listener: TcpListener, raft: Member) {
+/// Serves each connection or channel in its own task, which an I/O error ends. `members` has one for each group.
+pub async fn listen(listener: TcpListener, members: Arc<[Member]>, is_shared: bool) {
     loop {
         let (stream, _) = listener.accept().await.expect("the connection is accepted");
-        tokio::spawn(serve(stream, raft.clone()));
+        let members = Arc::clone(&members);
+        let spawn = move |connection| drop(tokio::spawn(serve(connection, Arc::clone(&members))));
+        if is_shared {
+            let accept = move |channel| spawn(Connection::on_channel(channel));
+            Multiplexer::start(stream, accept).expect("the socket accepts its options");
+        } else {
+            spawn(Connection::new(stream).expect("the socket accepts its options"));
+        }
     }
 }
 
-async fn serve(stream: TcpStream, raft: Member) -> io::Result<()> {
+async fn serve(connection: Connection, members: Arc<[Member]>) -> io::Result<()> {
     let Connection {
         mut reader,
         mut writer,
-    } = Connection::new(stream)?;
+    } = connection;
+    let raft = &members[reader.receive::<usize>().await?];
     match reader.receive::<Request>().await? {
         Request::Appends => {
-            let mut responses = append_all(reader, &raft);
+            let mut responses = append_all(reader, raft);
             while let Some(ready) = responses.next().await {
                 ready.iter().for_each(|response| writer.push(response));
                 writer.flush().await?;

@@ -1,5 +1,7 @@
-//! The messages on a TCP connection. Each has a length of four bytes, followed by a value in postcard's format.
+//! The messages on a TCP connection, or on a channel of a shared one. Each has a length of four bytes, followed
+//! by a value in postcard's format.
 
+use crate::multiplexer::{Channel, ChannelOutput};
 use bench_driver::Totals;
 use bench_openraft::Types;
 use openraft::raft::VoteRequest;
@@ -10,6 +12,7 @@ use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::mpsc::UnboundedReceiver;
 
 /// The largest number of ready messages that share one system call.
 pub const MESSAGES_PER_WRITE: usize = 32;
@@ -17,7 +20,7 @@ const LENGTH_BYTES: usize = 4;
 /// The least free space in the buffer before a read.
 const READ_BYTES: usize = 64 << 10;
 
-/// The first message on a connection.
+/// The first message on a connection, which follows the number of its group.
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     /// Any number of append requests follow, and their responses return in the same order.
@@ -40,7 +43,15 @@ impl Connection {
     pub fn new(stream: TcpStream) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
         let (input, output) = stream.into_split();
-        Ok(Connection {
+        Ok(Connection::of(Input::Socket(input), Output::Socket(output)))
+    }
+
+    pub fn on_channel(channel: Channel) -> Connection {
+        Connection::of(Input::Channel(channel.input), Output::Channel(channel.output))
+    }
+
+    fn of(input: Input, output: Output) -> Connection {
+        Connection {
             reader: Reader {
                 input,
                 buffer: Vec::new(),
@@ -50,12 +61,22 @@ impl Connection {
                 output,
                 buffer: Vec::new(),
             },
-        })
+        }
     }
 }
 
+enum Input {
+    Socket(OwnedReadHalf),
+    Channel(UnboundedReceiver<Vec<u8>>),
+}
+
+enum Output {
+    Socket(OwnedWriteHalf),
+    Channel(ChannelOutput),
+}
+
 pub struct Reader {
-    input: OwnedReadHalf,
+    input: Input,
     buffer: Vec<u8>,
     /// The number of bytes at the start of `buffer` that are already decoded.
     consumed: usize,
@@ -73,16 +94,24 @@ impl Reader {
             }
             self.buffer.drain(..self.consumed);
             self.consumed = 0;
-            self.buffer.reserve(READ_BYTES);
-            if self.input.read_buf(&mut self.buffer).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
+            match &mut self.input {
+                Input::Socket(socket) => {
+                    self.buffer.reserve(READ_BYTES);
+                    if socket.read_buf(&mut self.buffer).await? == 0 {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                }
+                // A chunk holds whole messages, so the buffer is empty here.
+                Input::Channel(chunks) => {
+                    self.buffer = chunks.recv().await.ok_or(io::ErrorKind::UnexpectedEof)?;
+                }
             }
         }
     }
 }
 
 pub struct Writer {
-    output: OwnedWriteHalf,
+    output: Output,
     buffer: Vec<u8>,
 }
 
@@ -97,7 +126,10 @@ impl Writer {
     }
 
     pub async fn flush(&mut self) -> io::Result<()> {
-        self.output.write_all(&self.buffer).await?;
+        match &mut self.output {
+            Output::Socket(socket) => socket.write_all(&self.buffer).await?,
+            Output::Channel(channel) => channel.send(&self.buffer),
+        }
         self.buffer.clear();
         Ok(())
     }
