@@ -17,6 +17,10 @@ pub(crate) const MILESTONE_BYTES: u64 = 64 << 10;
 /// allocation (a `Run` in `log.rs`).
 pub(crate) const RUN_BYTES_MAX: u64 = 1 << 20;
 
+/// The number of entries from which a run is handed out as committed by itself. Copying it into a larger batch
+/// would cost more than another call of `ready`.
+pub(crate) const LONG_RUN_ENTRIES: usize = 256;
+
 /// The number of heartbeat rounds whose send time a leader remembers. It exceeds the number of rounds in
 /// flight to a responsive peer.
 pub(crate) const ROUNDS_REMEMBERED: usize = 16;

@@ -19,7 +19,7 @@
 
 use crate::entries::Entries;
 use crate::layout;
-use crate::limits::{MILESTONE_BYTES, RUN_BYTES_MAX};
+use crate::limits::{LONG_RUN_ENTRIES, MILESTONE_BYTES, RUN_BYTES_MAX};
 use crate::types::{Entry, EntryId, Index, Term};
 use std::collections::VecDeque;
 
@@ -485,6 +485,12 @@ impl Log {
             };
         }
         entries
+    }
+
+    /// Returns the last index of the run that contains `index`, if that run is long.
+    pub(crate) fn end_of_long_run(&self, index: Index) -> Option<Index> {
+        let run = self.run_of(index)?;
+        (run.entries.len() >= LONG_RUN_ENTRIES).then_some(run.last)
     }
 
     /// Returns the longest prefix of `first..=last` that takes at most `bytes_max` bytes, but at least one

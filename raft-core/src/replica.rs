@@ -1047,9 +1047,12 @@ impl Replica {
         if let Some(count) = self.marks.next_count_max.take() {
             through = through.min(Index(self.marks.handed.0 + u64::from(count.get())));
         }
-        let entries = self
-            .log
-            .batch(self.marks.handed.next(), through, COMMITTED_BYTES_MAX);
+        let first = self.marks.handed.next();
+        // Joining a long run with the next one would copy both, and again whenever the host defers a part of them.
+        if let Some(last) = self.log.end_of_long_run(first) {
+            through = through.min(last);
+        }
+        let entries = self.log.batch(first, through, COMMITTED_BYTES_MAX);
         self.marks.handed = entries.last().map_or(self.marks.handed, |entry| entry.id.index);
         entries
     }

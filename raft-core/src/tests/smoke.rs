@@ -1,6 +1,7 @@
 //! Smoke tests that use only the public API, without the script runner. The host completes every action at
 //! once.
 
+use crate::limits::LONG_RUN_ENTRIES;
 use crate::{
     Entry, Envelope, HardState, Index, Instant, Membership, NodeId, Options, ReadId, Replica, ReplicaId,
     Restored, Timestamp,
@@ -116,4 +117,23 @@ fn a_sole_voter_elects_itself_and_commits_alone() {
     let write = hosts[0].replica.ready().write.unwrap();
     hosts[0].replica.on_durable(Instant(1_000_000_000), write.id);
     assert_eq!(hosts[0].replica.ready().committed.len(), 1);
+}
+
+#[test]
+fn a_long_run_is_handed_out_by_itself_and_short_ones_together() {
+    let mut hosts = hosts(1);
+    hosts[0].replica.campaign(Instant(0));
+    run(&mut hosts);
+    let replica = &mut hosts[0].replica;
+    let writes = [LONG_RUN_ENTRIES, 2, 3].map(|count| {
+        let payloads = vec![Bytes::from_static(b"a"); count];
+        replica.propose(Instant(0), Timestamp(5), payloads).unwrap();
+        replica.ready().write.unwrap().id
+    });
+    for write in writes {
+        replica.on_durable(Instant(0), write);
+    }
+    assert_eq!(replica.ready().committed.len(), LONG_RUN_ENTRIES);
+    assert!(replica.has_ready());
+    assert_eq!(replica.ready().committed.len(), 2 + 3);
 }
