@@ -7,7 +7,8 @@
 //! one.
 //!
 //! On an idle node, those looks would cost more than everything else. While the worker only waits for its deadline,
-//! the standby thread therefore *dozes* until just after that deadline, or until a job starts.
+//! the standby thread therefore *dozes* until just after that deadline, or until a job starts. If the runtime
+//! blocks meanwhile, a message waits for up to one and a half intervals, but no timer is later than otherwise.
 
 use super::clock::HostClock;
 use super::running::{LoopAction, WorkerLoop, run_as_task, run_on_thread};
