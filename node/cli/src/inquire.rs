@@ -9,11 +9,6 @@ use flotilla_config::exit::Failure;
 use flotilla_server::admin::documents::{
     Document, DocumentRequest, Query, RemoteSource, Source, not_understood,
 };
-use std::time::Duration;
-
-/// The time that a node may need for a document beyond two requests in a row, for example in order to confirm a
-/// problem or to see whether a removed replica disappears.
-const BUILD_TIME_MAX: Duration = Duration::from_secs(7);
 
 /// Returns the source of the facts that the connected node knows.
 pub(super) fn source(client: &Client) -> Source {
@@ -36,12 +31,7 @@ pub(super) async fn fetch(
         timeout: connection.timeout,
     };
     let json = serde_json::to_vec(&request).expect("plain data always has a JSON form");
-    let patient = client.with_timeout(
-        connection
-            .timeout
-            .saturating_mul(2)
-            .saturating_add(BUILD_TIME_MAX),
-    );
+    let patient = client.with_timeout(request.response_timeout());
     match patient.inquire(&json).await {
         Ok(response) => serde_json::from_slice(&response).map_err(|_| not_understood())?,
         // During a rolling upgrade, the node may be older than this command, and still provide all the facts.

@@ -25,6 +25,7 @@ pub use source::{GLANCE, RemoteSource, Source, not_understood};
 use super::Overview;
 use super::inquiry::Question;
 use super::space::SpaceQuery;
+use crate::cluster::ANSWER_TIMEOUT;
 use flotilla_access::{KeyNames, Right};
 use flotilla_config::exit::{Code, Failure};
 use flotilla_placement::admin::AdminRequest;
@@ -116,6 +117,21 @@ pub struct DocumentRequest {
     pub document: Query,
     /// The timeout of each request that the node sends in order to build the document.
     pub timeout: Duration,
+}
+
+impl DocumentRequest {
+    /// Returns the time for which a client waits for the document. It is a little longer than the timeout, so that the
+    /// node can still report which of its own requests has timed out.
+    pub fn response_timeout(&self) -> Duration {
+        let further_steps = match self.document {
+            // The node waits for removed replicas to disappear before it asks for the ranges.
+            Query::RangeCheck => stuck::REMOVAL_TIMEOUT + ANSWER_TIMEOUT,
+            // The outlook and the restores are read after the verdict.
+            Query::Status => 2 * GLANCE,
+            _ => Duration::ZERO,
+        };
+        self.timeout.saturating_add(further_steps + ANSWER_TIMEOUT)
+    }
 }
 
 impl Query {
@@ -220,5 +236,19 @@ impl Overview {
             is_fresh: timeout.is_some(),
         });
         query.answer(&source).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_waits_for_one_timeout_and_for_the_steps_of_its_query() {
+        let wait = |document, timeout| DocumentRequest { document, timeout }.response_timeout();
+        let minute = Duration::from_secs(60);
+        assert_eq!(wait(Query::Nodes, minute).as_secs(), 61);
+        assert!(wait(Query::RangeCheck, minute) > minute + stuck::REMOVAL_TIMEOUT);
+        assert_eq!(wait(Query::Status, Duration::MAX), Duration::MAX);
     }
 }

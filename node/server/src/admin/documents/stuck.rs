@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The time that a node may take to delete a removed replica before `range check` reports it.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const REMOVAL_TIMEOUT: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The frozen ranges and removed replicas of the cluster.
