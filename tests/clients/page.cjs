@@ -549,6 +549,19 @@ async function changesAreRecordedOnce(page) {
 }
 
 // Four nodes whose links can be cut. The page is that of node 1.
+async function aStopIsNoFailure(page) {
+  await until('the cluster is healthy', async () => assert.equal(await page.locator('#problems li').count(), 0))
+  await choose(page, 'All events')
+  const failures = async () => (await eventsLike(page, /^node 2 (cannot be reached|does not answer|is stopping)$/)).length
+  const before = await failures()
+  console.log('do stop 2')
+  await until('the timeline has the stop', async () => assert.match((await eventsLike(page, /^node 2 is stopped$/))[0].end, /^ongoing/))
+  console.log('do start 2')
+  await until('the stop has ended', async () => assert.match((await eventsLike(page, /^node 2 is stopped$/))[0].end, /^ended/))
+  assert.equal(await failures(), before)
+  await choose(page, 'Problems')
+}
+
 async function faults(page) {
   await until('balancing is paused', () => flotilla('balance', 'pause'))
   await snippetsConnect(page)
@@ -558,6 +571,7 @@ async function faults(page) {
   await outageIsRecorded(page, { make: 'freeze 2', repair: 'thaw 2', ...down(2) })
   await outageIsRecorded(page, { make: 'cut 3', repair: 'heal 3', ...down(3) })
   await outageIsRecorded(page, { make: 'kill 4', repair: 'start 4', ...down(4) })
+  await aStopIsNoFailure(page)
   const ofOthers = async () => (await eventsLike(page, /^node [234] (cannot be reached|does not answer)$/)).length
   const before = await ofOthers()
   await outageIsRecorded(page, { make: 'cut 1', repair: 'heal 1', problem: /^node 1 gets no response from nodes 2, 3, 4/, command: 'flotilla status' })

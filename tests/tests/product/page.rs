@@ -41,6 +41,7 @@ fn inject(verb: &str, at: usize, cluster: &mut Cluster, links: Option<&Links>) {
     let node = &mut cluster.nodes[at];
     match (verb, links) {
         ("kill", _) => node.kill(),
+        ("stop", _) => assert!(node.stop().success()),
         ("start", _) => node.spawn(),
         ("freeze", _) => node.freeze(),
         ("thaw", _) => node.thaw(),

@@ -72,7 +72,7 @@ impl Overview {
         }
         unreported(&verdict).for_each(|group| self.view.miss(group));
         let verdict = Arc::new(verdict);
-        self.record_outages(&verdict, confirm);
+        self.record_outages(begun, &verdict, confirm);
         self.monitor
             .publish(begun, &verdict, self.started.elapsed(), self.excluded_nodes());
         verdict

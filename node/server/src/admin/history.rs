@@ -17,7 +17,7 @@ use flotilla_telemetry::checks::Kind;
 use multiraft::{GroupId, Status};
 use rustix::fs::StatVfs;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// The interval between two samples. `MARKS` samples cover one minute.
@@ -98,12 +98,19 @@ impl Overview {
         let mut interval = every(Duration::from_secs(1));
         let mut leaders = Leaders::default();
         let mut members = MemberWatch::default();
+        let mut routes = Weak::new();
         loop {
             interval.tick().await;
             self.top.tick(Instant::now());
             let changes = leaders.update(self.view.led(), Instant::now());
             changes.log_changes(self.node);
             self.record_members(&mut members);
+            // The routes are replaced whenever a range changes, so an idle cluster copies no borders.
+            let latest = Arc::clone(&self.view.routes());
+            if !Weak::ptr_eq(&routes, &Arc::downgrade(&latest)) {
+                self.timeline.record_borders(&latest);
+                routes = Arc::downgrade(&latest);
+            }
             self.timeline.record_elections(&changes);
         }
     }

@@ -85,6 +85,8 @@ pub enum Question {
     Timeline { since_ms: u64 },
     /// Requests the outages that the node knows and that lasted until `since_ms` or later, as `Vec<Outage>`.
     Outages { since_ms: u64 },
+    /// Announces that `node` is about to stop at an operator's request. The response is empty.
+    Stopping { node: u64 },
     /// Requests the addresses of the node's Redis ports without TLS and with TLS, as `[Option<String>; 2]`.
     ClientAddresses,
     /// Requests the node's `NodeView`.
@@ -104,7 +106,9 @@ impl Question {
             } => (request.right(), "change access"),
             Question::Access { request } => (request.right(), "list the users"),
             // Only nodes send these, so the keys in the responses are not hidden.
-            Question::View { .. } | Question::SplitKey { .. } => (Right::Administer, "send this query"),
+            Question::View { .. } | Question::SplitKey { .. } | Question::Stopping { .. } => {
+                (Right::Administer, "send this query")
+            }
             // The size of a prefix would reveal whether its keys exist.
             Question::Space { query } if !query.within.is_empty() && !names.shows_all() => {
                 (Right::Snapshot, "measure a prefix")
@@ -302,6 +306,10 @@ impl Overview {
             Question::Commands => encode(&self.history.lock().command_rates()),
             Question::Timeline { since_ms } => encode(&self.timeline.since(*since_ms)),
             Question::Outages { since_ms } => encode(&self.timeline.outages_since(*since_ms)),
+            Question::Stopping { node } => {
+                self.timeline.record_stop(*node);
+                encode(&())
+            }
             Question::ClientAddresses => encode(&super::connection::client_addresses(&self.options)),
             Question::NodeKeys => encode(&node_keys(&self.transport)),
             Question::Slow { reset: false } => encode(&self.slow.requests()),

@@ -159,6 +159,14 @@ impl Monitor {
             .clone()
     }
 
+    /// Returns `true` if a health report that began after `begun` has already been published.
+    pub(super) fn is_superseded(&self, begun: Instant) -> bool {
+        self.latest
+            .borrow()
+            .collected
+            .is_some_and(|(other, _)| other >= begun)
+    }
+
     /// Stores the verdict of a health report whose collection began at `begun`, unless a later one has
     /// finished first. The placement rules keep replicas off the nodes in `excluded`.
     pub(super) fn publish(

@@ -5,6 +5,7 @@
 //! as long as any node keeps running. It is kept only in memory. Splits, merges and moves are not observed, because
 //! the meta group records them with their results (`operations.rs`).
 
+mod borders;
 mod event;
 mod operations;
 mod outages;
@@ -13,6 +14,7 @@ use super::Overview;
 use super::heat::border_text;
 use super::inquiry::Question;
 use crate::cluster::ANSWER_TIMEOUT;
+use borders::Borders;
 use event::{TimelineEvent, Topic};
 use flotilla_access::{Event, EventKind, EventSink, KeyNames};
 use flotilla_meta::NodeState;
@@ -20,6 +22,7 @@ use flotilla_placement::health::Verdict;
 use flotilla_placement::words::named;
 use flotilla_range::leaders::Changes;
 use flotilla_range::time::{every, wall_clock};
+use flotilla_range::view::Routes;
 use multiraft::{GroupId, NodeId};
 use operations::{KnownOperations, is_operation_request};
 use outages::{Outage, Outages};
@@ -29,7 +32,7 @@ use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The number of entries that a node keeps of each topic, so that a flood of one does not displace the others.
 const ENTRIES_MAX: usize = 256;
@@ -64,6 +67,7 @@ pub(crate) struct Timeline {
     entries: Mutex<BTreeMap<Topic, BTreeSet<TimelineEntry>>>,
     outages: Mutex<Outages>,
     operations: Mutex<KnownOperations>,
+    borders: Mutex<Borders>,
 }
 
 impl Timeline {
@@ -74,6 +78,7 @@ impl Timeline {
             entries: Mutex::default(),
             outages: Mutex::new(Outages::new(node.0)),
             operations: Mutex::default(),
+            borders: Mutex::default(),
         };
         let version = env!("CARGO_PKG_VERSION");
         timeline.record(
@@ -118,6 +123,17 @@ impl Timeline {
         drop(topics);
         entries.sort_unstable();
         entries
+    }
+
+    /// Records that `node` has announced its stop.
+    pub(super) fn record_stop(&self, node: u64) {
+        self.record(Topic::Node, &format!("node {node} was asked to stop"));
+        self.outages.lock().expect_absence(node, wall_clock());
+    }
+
+    /// Remembers where the ranges in `routes` start, so that a split keeps its keys when its parts are merged again.
+    pub(super) fn record_borders(&self, routes: &Routes) {
+        self.borders.lock().update(routes.descriptors());
     }
 
     /// Returns the outages that lasted until `since_ms` or later.
@@ -239,12 +255,20 @@ impl Overview {
         }
     }
 
-    /// Records which problems begin and end with `verdict`. `is_confirmed` is `true` if new problems were checked
-    /// twice, which a node omits while it is not ready.
-    pub(super) fn record_outages(&self, verdict: &Verdict, is_confirmed: bool) {
-        if is_confirmed || self.started.elapsed() >= CONNECTING {
-            self.timeline.outages.lock().observe(wall_clock(), verdict);
+    /// Records which problems begin and end with `verdict`, whose collection has `begun` at that time. `is_confirmed` is
+    /// `true` if new problems were checked twice, which a node omits while it is not ready.
+    pub(super) fn record_outages(&self, begun: Instant, verdict: &Verdict, is_confirmed: bool) {
+        if (is_confirmed || self.started.elapsed() >= CONNECTING) && !self.monitor.is_superseded(begun) {
+            let now = wall_clock();
+            let begun_ms = now.saturating_sub(begun.elapsed().as_millis() as u64);
+            self.timeline.outages.lock().observe(begun_ms..=now, verdict);
         }
+    }
+
+    /// Reports to the other nodes that this one is about to stop, so that they do not list its absence as a failure.
+    pub(crate) async fn announce_stop(self: &Arc<Self>) {
+        self.ask_all::<()>(&Question::Stopping { node: self.node.0 })
+            .await;
     }
 
     /// Reads the operations from the meta group. The known ones are kept if it does not respond.
@@ -318,8 +342,9 @@ impl Overview {
         let was_isolated = self.timeline.outages.lock().take_isolation();
         let is_full = was_isolated || self.started.elapsed() < 2 * COPY_INTERVAL;
         tokio::join!(self.copy_timeline(is_full), self.read_operations());
-        let routes = self.view.routes();
-        let border_of = |range: u64| Some(border_text(&routes.descriptor(GroupId(range))?.start, &names));
+        self.timeline.record_borders(&self.view.routes());
+        let borders = self.timeline.borders.lock();
+        let border_of = |range: u64| Some(border_text(borders.start_of(GroupId(range))?, &names));
         let mut events = self.timeline.observed_events();
         events.extend(self.timeline.outages.lock().events(wall_clock()));
         events.extend(self.timeline.operations.lock().events(border_of));

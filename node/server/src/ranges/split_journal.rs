@@ -94,7 +94,7 @@ impl SplitJournal {
     }
 }
 
-/// Describes the ranges that a split has created. [`first_new_range`] reads this text from stored records.
+/// Describes the ranges that a split has created. [`new_ranges`] reads this text from stored records.
 fn named(new: impl Iterator<Item = GroupId>) -> String {
     let ids: Vec<String> = new.map(|group| group.0.to_string()).collect();
     match &ids[..] {
@@ -104,12 +104,13 @@ fn named(new: impl Iterator<Item = GroupId>) -> String {
     }
 }
 
-/// Returns the ID of the first range that a split has created, given the result in its record.
-pub(crate) fn first_new_range(result: &str) -> Option<u64> {
-    let (_, ids) = result
+/// Returns the IDs of the new ranges that the `result` in the record of a split names.
+pub(crate) fn new_ranges(result: &str) -> Vec<u64> {
+    let ids = result
         .split_once(" range ")
-        .or_else(|| result.split_once(" ranges are "))?;
-    ids.split(',').next()?.parse().ok()
+        .or_else(|| result.split_once(" ranges are "));
+    let ids = ids.unwrap_or_default().1.split(", ");
+    ids.filter_map(|id| id.parse().ok()).collect()
 }
 
 impl JournalWriter {
@@ -134,9 +135,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_of_a_result_names_the_first_new_range() {
-        for end in [18, 20, 90] {
-            assert_eq!(first_new_range(&named((17..end).map(GroupId))), Some(17));
+    fn every_form_of_a_result_names_new_ranges() {
+        for (end, expected) in [(18, &[17][..]), (20, &[17, 18, 19]), (90, &[17])] {
+            assert_eq!(new_ranges(&named((17..end).map(GroupId))), expected);
         }
     }
 }

@@ -154,7 +154,7 @@ impl Core {
                 () = crate::admin::spans::peers::expire_pins(&overview.view) => {}
                 () = keep_time(&overview.clocks) => {}
                 () = upkeep::locate(&overview.view, overview.node, &overview.audits, &service) => {}
-                () = stopped(stopping) => {}
+                () = stopped(stopping) => overview.announce_stop().await,
             }
         });
     }

@@ -2,7 +2,7 @@
 //! Performs no I/O.
 
 use super::event::{TimelineEvent, Topic};
-use crate::ranges::split_journal::first_new_range;
+use crate::ranges::split_journal::new_ranges;
 use flotilla_meta::record::MANUAL_REASON;
 use flotilla_meta::{Operation, OperationKind, OperationState};
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ impl KnownOperations {
         }
     }
 
-    /// Returns the events. `border_of` returns the first key of a range as text, if the range still exists.
+    /// Returns the events. `border_of` returns the first key of a range as text, if it is known.
     pub(super) fn events(&self, border_of: impl Fn(u64) -> Option<String>) -> Vec<TimelineEvent> {
         let event = |operation: &Operation| {
             let is_ongoing = operation.state == OperationState::Running;
@@ -69,10 +69,14 @@ fn describe(operation: &Operation, border_of: impl Fn(u64) -> Option<String>) ->
     let node = operation.planned.node.0;
     match operation.planned.kind {
         // The meta group stores no key, because every role may read its records.
-        OperationKind::SplitRange => match first_new_range(&operation.step).and_then(border_of) {
-            Some(border) => format!("split range {range} at {border}"),
-            None => format!("split range {range}"),
-        },
+        OperationKind::SplitRange => {
+            let borders = Vec::from_iter(new_ranges(&operation.step).into_iter().filter_map(border_of));
+            if borders.is_empty() {
+                format!("split range {range}")
+            } else {
+                format!("split range {range} at {}", borders.join(", "))
+            }
+        }
         OperationKind::MergeRange { into } => format!("merge range {range} into range {}", into.0),
         OperationKind::MoveReplica { from } => {
             format!("move range {range} from node {} to node {node}", from.0)

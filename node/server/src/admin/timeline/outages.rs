@@ -5,8 +5,10 @@
 //! later of two copies is always the right one.
 
 use super::event::{TimelineEvent, Topic};
-use flotilla_placement::health::{Cause, Verdict};
+use flotilla_placement::health::{Cause, Impairment, Verdict};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 /// The number of outages that a node keeps, of all observers together.
 const OUTAGES_MAX: usize = 1024;
@@ -25,11 +27,14 @@ pub(in crate::admin) struct Outage {
     cause: String,
     /// The text of the problem when it began.
     text: String,
-    /// The time of the first verdict with the problem, in milliseconds since 1970.
+    /// The start of the first health report with the problem, in milliseconds since 1970. A report can take seconds,
+    /// so its end may follow the repair.
     began: u64,
     /// The time of the latest verdict with the problem, or of the first one without it.
     until: u64,
     is_over: bool,
+    /// Whether the problem is a node that has announced its stop.
+    is_planned: bool,
 }
 
 impl Outage {
@@ -44,6 +49,8 @@ pub(super) struct Outages {
     all: Vec<Outage>,
     /// Whether this node has been cut off since the last call of `take_isolation`.
     was_isolated: bool,
+    /// The time at which each node has announced its stop, until it is back.
+    stopping: BTreeMap<u64, u64>,
 }
 
 impl Outages {
@@ -52,12 +59,33 @@ impl Outages {
             node,
             all: Vec::new(),
             was_isolated: false,
+            stopping: BTreeMap::new(),
         }
     }
 
-    /// Extends or ends this node's outages according to `verdict`, and begins one for each new problem.
-    pub(super) fn observe(&mut self, now: u64, verdict: &Verdict) {
+    /// Notes that `node` has announced its stop at the time `now`.
+    pub(super) fn expect_absence(&mut self, node: u64, now: u64) {
+        self.stopping.insert(node, now);
+    }
+
+    /// Extends or ends this node's outages according to `verdict`, and begins one for each new problem. `collected` is
+    /// the period of its health report.
+    pub(super) fn observe(&mut self, collected: RangeInclusive<u64>, verdict: &Verdict) {
+        let (began, now) = collected.into_inner();
         let mut new: Vec<_> = verdict.findings.iter().collect();
+        // A node of 0.1.4 announces nothing, but a health report may catch its stop, which is not an outage itself.
+        new.retain(|problem| {
+            let Cause::Impaired(node, Impairment::Stopping) = problem.cause else {
+                return true;
+            };
+            self.stopping.insert(node, now);
+            false
+        });
+        self.stopping.retain(|node, announced| {
+            // The report of a node may be a second older than the health report, and so precede the announcement.
+            let is_back = verdict.facts.report(*node).is_some() && began > announced.saturating_add(GAP_MS);
+            verdict.facts.nodes.contains_key(node) && !is_back
+        });
         for outage in &mut self.all {
             if outage.observer == self.node && outage.is_ongoing(now) {
                 let count = new.len();
@@ -73,11 +101,16 @@ impl Outages {
             new.retain(|problem| matches!(problem.cause, Cause::Isolated(_)));
         }
         for problem in new {
+            let stopped = match problem.cause {
+                Cause::Down(node) => self.stopping.contains_key(&node).then_some(node),
+                _ => None,
+            };
             self.add(Outage {
                 observer: self.node,
                 cause: problem.cause.id(),
-                text: problem.text.clone(),
-                began: now,
+                text: stopped.map_or(problem.text.clone(), |node| format!("node {node} is stopped")),
+                is_planned: stopped.is_some(),
+                began,
                 until: now,
                 is_over: false,
             });
@@ -138,13 +171,16 @@ impl Outages {
             .filter(|outage| !is_own || outage.observer == self.node);
         let is_ongoing = deciding.any(|outage| outage.is_ongoing(now));
         let until = period.iter().map(|outage| outage.until).max();
+        // Some nodes may have missed the announcement of a stop.
+        let planned = period.iter().find(|outage| outage.is_planned);
+        let topic = planned.map_or(Topic::Problem, |_| Topic::Node);
         let first = period[0];
         TimelineEvent {
             ended_at: until.filter(|_| !is_ongoing),
             is_ongoing,
             cause: Some(first.cause.clone()),
             observers: period.iter().map(|outage| outage.observer).collect(),
-            ..TimelineEvent::new(first.began, Topic::Problem, first.text.clone())
+            ..TimelineEvent::new(first.began, topic, planned.unwrap_or(&first).text.clone())
         }
     }
 }
@@ -171,19 +207,19 @@ mod tests {
     fn an_outage_that_two_nodes_see_is_one_event_with_a_start_and_an_end() {
         let mut first = Outages::new(1);
         let mut second = Outages::new(2);
-        first.observe(1000, &three().down(3).verdict());
-        second.observe(1500, &three().down(3).asking(2).verdict());
+        first.observe(1000..=1000, &three().down(3).verdict());
+        second.observe(1500..=1500, &three().down(3).asking(2).verdict());
         let early_copy = second.since(0);
         early_copy.iter().for_each(|outage| first.add(outage.clone()));
         assert_eq!(downtimes(&first, 2000), [(1000, None, vec![1, 2])]);
 
-        first.observe(5000, &three().verdict());
+        first.observe(5000..=5000, &three().verdict());
         assert_eq!(downtimes(&first, 5000), [(1000, Some(5000), vec![1, 2])]);
-        second.observe(5400, &three().asking(2).verdict());
+        second.observe(5400..=5400, &three().asking(2).verdict());
         for outage in [second.since(0), early_copy].concat() {
             first.add(outage);
         }
-        first.observe(9000, &three().down(3).verdict());
+        first.observe(9000..=9000, &three().down(3).verdict());
         assert_eq!(
             downtimes(&first, 9000),
             [(1000, Some(5400), vec![1, 2]), (9000, None, vec![1])]
@@ -193,7 +229,7 @@ mod tests {
     #[test]
     fn an_outage_ends_when_its_only_observer_has_stopped() {
         let mut observer = Outages::new(2);
-        observer.observe(1000, &three().down(3).asking(2).verdict());
+        observer.observe(1000..=1000, &three().down(3).asking(2).verdict());
         let mut copier = Outages::new(1);
         observer
             .since(0)
@@ -207,9 +243,37 @@ mod tests {
     }
 
     #[test]
+    fn an_outage_begins_with_the_health_report_that_has_found_it() {
+        let mut outages = Outages::new(1);
+        outages.observe(1000..=4000, &three().down(3).verdict());
+        outages.observe(4000..=4100, &three().verdict());
+        assert_eq!(downtimes(&outages, 5000), [(1000, Some(4100), vec![1])]);
+    }
+
+    #[test]
+    fn an_announced_stop_is_no_problem_but_a_later_crash_is() {
+        let mut outages = Outages::new(1);
+        outages.expect_absence(3, 1000);
+        outages.observe(1100..=1200, &three().verdict());
+        outages.observe(4000..=4000, &three().down(3).verdict());
+        outages.observe(9000..=9000, &three().verdict());
+        outages.observe(20_000..=20_000, &three().down(3).verdict());
+        let mut events = outages.events(20_000);
+        events.retain(|event| event.cause == Some(Cause::Down(3).id()));
+        let rows = Vec::from_iter(events.iter().map(|event| (event.topic, &event.text[..])));
+        assert_eq!(
+            rows,
+            [
+                (Topic::Node, "node 3 is stopped"),
+                (Topic::Problem, "node 3 cannot be reached")
+            ]
+        );
+    }
+
+    #[test]
     fn a_node_that_is_cut_off_records_only_that() {
         let mut outages = Outages::new(1);
-        outages.observe(1000, &three().cut(2, 1).cut(3, 1).verdict());
+        outages.observe(1000..=1000, &three().cut(2, 1).cut(3, 1).verdict());
         let events = outages.events(1000);
         assert_eq!(events.len(), 1, "{events:?}");
         assert!(
@@ -224,7 +288,7 @@ mod tests {
         let mut outages = Outages::new(1);
         let down = three().down(3).verdict();
         for second in 0..2 * OUTAGES_MAX as u64 {
-            outages.observe(second * 1000, &down);
+            outages.observe(second * 1000..=second * 1000, &down);
             outages.add(Outage {
                 began: second * 1000,
                 until: second * 1000,

@@ -7,8 +7,8 @@ const TOPICS = { problem: 'Problem', node: 'Node', election: 'Election', change:
 const TONES = { running: 'worst', failed: 'bad', cancelled: 'dim', done: 'good' }
 
 // Returns the cell that says when an outage or an operation has ended, and with which result.
-function endOf({ at, endedAt, isOngoing, result, age }) {
-  const tone = TONES[result] ?? (isOngoing ? 'bad worst' : '')
+function endOf({ at, endedAt, isOngoing, result, age, topic }) {
+  const tone = TONES[result] ?? (isOngoing && topic === 'problem' ? 'bad worst' : '')
   if (isOngoing) return [`${result ?? 'ongoing'} for ${duration(age / 1000)}`, tone]
   // The meta group records only the end of a split.
   if (endedAt === null || (result && endedAt === at)) return [result ?? '', tone]
