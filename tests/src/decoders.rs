@@ -270,6 +270,15 @@ pub const TARGETS: &[Target] = &[
         flotilla_server::fuzzing::page_key,
         flotilla_server::fuzzing::page_key_seeds,
     ),
+    // A document is much larger than the numbers from which it is built.
+    Target {
+        bounded: false,
+        ..target(
+            "documents",
+            flotilla_server::fuzzing::documents,
+            flotilla_server::fuzzing::documents_seeds,
+        )
+    },
     target("json_lines", lines::lines, lines::lines_seeds),
     target(
         "gateway_call",

@@ -10,6 +10,7 @@ mod heartbeat;
 mod http;
 mod spans;
 
+pub use crate::admin::documents::fuzzing::{documents, documents_seeds};
 pub use access::{access_exchange, access_exchange_seeds, access_request, access_request_seeds};
 pub use border::{hidden_border, hidden_border_seeds};
 pub use catch_up::{catch_up, catch_up_seeds};

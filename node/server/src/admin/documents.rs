@@ -10,6 +10,8 @@
 pub mod balance;
 pub mod check;
 mod document;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 pub mod meta;
 pub mod nodes;
 pub mod ranges;

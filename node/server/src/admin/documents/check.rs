@@ -27,7 +27,7 @@ pub(super) async fn run(source: &Source) -> Result<Document, Failure> {
 }
 
 /// Runs all checks. Returns the findings with the errors first, in a document that fails if there is an error.
-fn check(views: &Views, stuck: &StuckReplicas) -> Document {
+pub(super) fn check(views: &Views, stuck: &StuckReplicas) -> Document {
     let mut findings = Vec::new();
     let mut reports: BTreeMap<u64, Vec<(u64, &RangeRow)>> = BTreeMap::new();
     for (node, view) in views {

@@ -207,7 +207,7 @@ pub fn hottest(ranges: &[RangeRow], views: &Views, by: Measure, limit: usize) ->
         Some(Failure::new(Code::NotHealthy, why))
     });
     let rate = |load: &LoadRow| match by {
-        Measure::Requests => load.reads + load.writes,
+        Measure::Requests => load.reads.saturating_add(load.writes),
         Measure::Reads => load.reads,
         Measure::Writes => load.writes,
         Measure::Bytes => load.written,
