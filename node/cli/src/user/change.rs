@@ -278,12 +278,12 @@ impl<'a> Output<'a> {
     /// Applies `change`. If the outcome is unknown, it prints the generated password, which may be valid now.
     async fn submit(&self, client: &Client, change: UserChange) -> Result<Applied, Failure> {
         let outcome = edit(client, Edit::SetUsers(vec![change])).await;
-        let (Err(failure), Some(password)) = (&outcome, &self.generated) else {
+        let Err(failure) = &outcome else {
             return outcome;
         };
-        if !may_have_applied(failure) {
+        let Some(password) = self.generated.as_ref().filter(|_| may_have_applied(failure)) else {
             return outcome;
-        }
+        };
         let item = json!({ "user": self.user, "password": password, "changed": null });
         self.format.print("AccessChangeList", item, &[Line("{password}")]);
         Err(failure.clone().hint(format!(
