@@ -9,7 +9,7 @@ mod transactions;
 
 use super::*;
 use crate::memory::ClientMemory;
-use flotilla_access::{Actor, DefaultUser, Guard};
+use flotilla_access::{DefaultUser, Guard};
 use flotilla_client::internal::limits::{BATCH_OPERATIONS_MAX, TTL_MS_MAX};
 use flotilla_client::internal::protocol::spans::SpanRequest;
 use flotilla_client::internal::protocol::{

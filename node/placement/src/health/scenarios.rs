@@ -60,7 +60,8 @@ fn without_facts_nothing_is_healthy_and_nothing_may_stop() {
 
 #[test]
 fn the_first_advice_concerns_the_node_that_is_down() {
-    let verdict = three().down(3).verdict();
+    // Node 3 leads no range, as after the elections that follow its failure.
+    let verdict = Cluster::new(3, &[&[1, 2, 3], &[2, 3, 1]]).down(3).verdict();
     let causes = Vec::from_iter(verdict.findings.iter().map(|problem| problem.cause));
     assert_eq!(causes, [Cause::Down(3), Cause::FewReplicas]);
 }

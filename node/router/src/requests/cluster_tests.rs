@@ -420,6 +420,7 @@ fn a_lost_response_is_followed_by_a_copy_with_the_same_mark_or_by_its_substitute
         (Repetition::Substitute, false, Some(substitute(b"k"))),
     ] {
         let mut cluster = Cluster::new();
+        let before = cluster.nodes[&1].shared.metrics.tally().requests();
         let marker = Marker::new(cluster.nodes[&1].service(Api::Resp), MarkerOptions::default());
         let request = Request::new(Target::Key("k".into()), Kind::Write, put.clone(), TIMEOUT);
         let wires = cluster.wires.clone();
@@ -437,7 +438,7 @@ fn a_lost_response_is_followed_by_a_copy_with_the_same_mark_or_by_its_substitute
         let counted = cluster.nodes[&1].shared.metrics.tally();
         let unknown = second.is_none().then_some(("unknown", 1));
         assert_eq!(Vec::from_iter(counted.refused()), Vec::from_iter(unknown));
-        assert_eq!(counted.requests(), 1, "the copies count as one write");
+        assert_eq!(counted.requests() - before, 1, "the copies count as one write");
 
         let Ok(Command::Windowed { mark, .. }) = Command::decode(&cluster.log[0]) else {
             panic!("the write has no slot");
