@@ -486,7 +486,7 @@ async function login(browser) {
   let page = await open(browser, watcher)
   const id = await locate('secret:7')
   await until('the heat map names ranges', async () => assert.match(await page.textContent('#keys'), /^(range \d+)+$/))
-  await until('the timeline hides the key of a split', async () => assert.match((await eventTexts(page)).join('\n'), /^split range \d+ at \(hidden\)$/m))
+  await until('the timeline hides the keys of a split', async () => assert.match((await eventTexts(page)).join('\n'), /^split range \d+ at \(hidden\), \(hidden\)$/m))
   assert.doesNotMatch(await page.textContent('body'), /secret|team:/)
   await page.fill('#search', 'secret:7')
   await until('a key is not located', async () => assert.match(await page.textContent('#found'), /permission denied/))
