@@ -17,8 +17,8 @@ pub(crate) const MILESTONE_BYTES: u64 = 64 << 10;
 /// allocation (a `Run` in `log.rs`).
 pub(crate) const RUN_BYTES_MAX: u64 = 1 << 20;
 
-/// The number of entries from which a run is handed out as committed by itself. Copying it into a larger batch
-/// would cost more than another call of `ready`.
+/// The number of entries from which a run at the start of a committed batch is handed out by itself. Copying it into a
+/// larger batch would cost more than another call of `ready`.
 pub(crate) const LONG_RUN_ENTRIES: usize = 256;
 
 /// The number of heartbeat rounds whose send time a leader remembers. It exceeds the number of rounds in

@@ -7,8 +7,8 @@
 //! one.
 //!
 //! On an idle node, those looks would cost more than everything else. While the worker only waits for its deadline,
-//! the standby thread therefore *dozes* until just after that deadline, or until a job starts. If the runtime
-//! blocks meanwhile, a message waits for up to one and a half intervals, but no timer is later than otherwise.
+//! the standby thread therefore *dozes* until just after that deadline, unless a job starts or an earlier deadline
+//! appears. If the runtime blocks meanwhile, a message waits for up to one and a half intervals.
 
 use super::clock::HostClock;
 use super::running::{LoopAction, WorkerLoop, run_as_task, run_on_thread};
@@ -50,8 +50,8 @@ struct WatchedWorker<S: RaftStorage, N: RaftNetwork, M: JobMachine> {
     due: Option<Instant>,
     /// Whether an ordinary turn has run since the standby thread last looked.
     has_turned: bool,
-    /// Whether the standby thread dozes, so that the next job must wake it.
-    is_standby_dozing: bool,
+    /// The deadline for which the standby thread dozes, if it does. A job or an earlier deadline must wake it.
+    dozes_for: Option<Instant>,
 }
 
 impl Host {
@@ -100,7 +100,7 @@ where
                 is_in_job: false,
                 due: Some(Instant(0)),
                 has_turned: false,
-                is_standby_dozing: false,
+                dozes_for: None,
             })),
         });
         let standby = Arc::clone(&shared);
@@ -153,11 +153,15 @@ where
         watched.due = turn.deadline;
         watched.has_turned = true;
         let Some((mut job, mut state)) = watched.inner.worker.take_job() else {
+            let is_later = |dozes_for: &mut Instant| turn.deadline.is_some_and(|due| due < *dozes_for);
+            if watched.dozes_for.take_if(is_later).is_some() {
+                shared.wakeup.wake_standby();
+            }
             return Some(watched.inner.next_action(turn.now, turn.deadline));
         };
         let began = turn.now + turn.took;
         watched.is_in_job = true;
-        let is_standby_dozing = std::mem::take(&mut watched.is_standby_dozing);
+        let is_standby_dozing = watched.dozes_for.take().is_some();
         drop(slot);
 
         if self.was_slow {
@@ -208,7 +212,7 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
             let mut wake_at = look_at;
             if now >= look_at {
                 look_at = now + interval / 4;
-                let doze_until = self.look(now).map(|due| due.min(now + interval) + interval / 4);
+                let doze_until = self.look(now, interval).map(|due| due + interval / 4);
                 wake_at = doze_until.unwrap_or(look_at);
             }
             let action = if self.wakeup.is_standby_on() {
@@ -226,18 +230,25 @@ impl<S: RaftStorage, N: RaftNetwork, M: JobMachine> SharedWorker<S, N, M> {
         }
     }
 
-    /// Starts the standby turns if the worker is stalled. Returns the worker's deadline if it only waits for that.
-    fn look(&self, now: Instant) -> Option<Instant> {
+    /// Starts the standby turns if the worker is stalled. If it only waits, returns its deadline, or the end of the
+    /// next `interval` if that comes first.
+    fn look(&self, now: Instant, interval: Duration) -> Option<Instant> {
         // A worker that is locked is in a turn, and waiting for it would only slow it down.
         let mut slot = self.slot.try_lock()?;
         let watched = slot.as_mut()?;
         let has_turned = std::mem::take(&mut watched.has_turned);
         let has_work = watched.has_work(now);
-        if has_work && !has_turned {
+        // A turn may date from the start of a doze, so it does not excuse a deadline that has long passed.
+        let is_overdue =
+            watched.dozes_for.is_some() && watched.due.is_some_and(|due| due + interval / 4 <= now);
+        if has_work && (!has_turned || is_overdue) {
             self.wakeup.start_standby();
         }
-        watched.is_standby_dozing = !has_work;
-        watched.due.filter(|_| !has_work)
+        watched.dozes_for = watched
+            .due
+            .filter(|_| !has_work)
+            .map(|due| due.min(now + interval));
+        watched.dozes_for
     }
 
     fn standby_step(&self) -> LoopAction {

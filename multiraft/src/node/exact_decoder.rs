@@ -11,6 +11,7 @@ use rmp::Marker;
 use rmp::decode::{read_array_len, read_bin_len, read_map_len, read_str_len};
 use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
+use std::cell::Cell;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
@@ -25,15 +26,22 @@ const NIL: u8 = 0xc0;
 type Name = &'static str;
 type Result<T> = std::result::Result<T, Mismatch>;
 
+thread_local! {
+    /// Whether a type has raised an error of its own since the decoding began.
+    static HAS_RAISED: Cell<bool> = const { Cell::new(false) };
+}
+
 /// Returns the value that `bytes` encodes, or `None` if only the general decoder can judge it.
 pub(super) fn decode_exact<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let mut decoder = ExactDecoder {
         rest: bytes,
         depth: 0,
     };
-    let value = T::deserialize(&mut decoder).ok()?;
-    // A type may replace an error with a default, although the general decoder would have had no error.
-    (decoder.depth == 0 && decoder.rest.is_empty()).then_some(value)
+    let value = T::deserialize(&mut decoder);
+    // A type may replace an error with a default, although the general decoder would have had no error. It may also
+    // store the text of an error, which differs from the general decoder's.
+    let has_had_error = HAS_RAISED.take() || decoder.depth > 0;
+    value.ok().filter(|_| !has_had_error && decoder.rest.is_empty())
 }
 
 /// The only error. It has no text, because the general decoder reports the reason.
@@ -43,6 +51,7 @@ struct Mismatch;
 
 impl de::Error for Mismatch {
     fn custom<T: Display>(_: T) -> Mismatch {
+        HAS_RAISED.set(true);
         Mismatch
     }
 }
@@ -305,6 +314,10 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
     #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         seed.deserialize(&mut *self.decoder)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.left)
     }
 }
 

@@ -37,7 +37,10 @@ pub(super) fn unknown_field<'a, T: Serialize + DeserializeOwned>(
     let tally = |bytes: &[u8]| (bytes.len(), bytes.iter().copied().map(u64::from).sum::<u64>());
     let mut again = Vec::with_capacity(encoded.len());
     rmp_serde::encode::write_named(&mut again, command).ok()?;
-    if tally(&again) == tally(encoded) {
+    // The fields of a compact command have no names, so the search would take the keys of its maps for them. The decoder
+    // itself rejects a surplus value there.
+    let is_compact = || rmp_serde::to_vec(command).is_ok_and(|compact| tally(&compact) == tally(encoded));
+    if tally(&again) == tally(encoded) || is_compact() {
         return None;
     }
 
@@ -131,6 +134,29 @@ mod tests {
         deposit: Deposit,
         #[serde(skip_deserializing)]
         cached: u8,
+    }
+
+    #[test]
+    fn a_compact_command_may_contain_a_tagged_struct() {
+        #[derive(Serialize, Deserialize)]
+        #[serde(tag = "type")]
+        struct Tagged {
+            #[serde(flatten)]
+            rest: std::collections::BTreeMap<String, Value>,
+        }
+        #[derive(Serialize, Deserialize)]
+        struct Command {
+            inner: Tagged,
+        }
+        let rest = [("amount".to_owned(), json!(1))].into();
+        let encoded = rmp_serde::to_vec(&Command {
+            inner: Tagged { rest },
+        })
+        .unwrap();
+        assert_eq!(
+            decode_command::<Command>(&encoded).unwrap().inner.rest["amount"],
+            1
+        );
     }
 
     /// Returns whether decoding `command` as a `T` fails because of the field `fee`.

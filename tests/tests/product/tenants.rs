@@ -270,7 +270,10 @@ fn compare_cache(nodes: usize, megabytes: usize) {
     println!(
         "hit rate {ours:.3} with {kept} keys and at most {largest} bytes; Valkey has {lru:.3} with {their_keys} keys"
     );
-    assert!(their_keys >= kept * 95 / 100, "Valkey had too few keys for a comparison");
+    assert!(
+        their_keys >= kept * 95 / 100,
+        "Valkey had too few keys for a comparison"
+    );
     assert!(
         ours >= 0.9 * lru,
         "the hit rate is {ours:.3}, and Valkey's is {lru:.3}"
