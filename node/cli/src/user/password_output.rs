@@ -39,7 +39,8 @@ impl<'a> PasswordOutput<'a> {
     /// Applies `change`. If the outcome is unknown, it prints the generated password, which may be valid now.
     pub(crate) async fn submit(&self, client: &Client, change: Edit) -> Result<Applied, Failure> {
         let outcome = edit(client, change).await;
-        let (Err(failure), Some(password)) = (&outcome, &self.generated) else {
+        let Err(failure) = &outcome else { return outcome };
+        let Some(password) = &self.generated else {
             return outcome;
         };
         if !may_have_applied(failure) {

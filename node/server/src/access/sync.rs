@@ -14,14 +14,16 @@ use super::LocalTable;
 use super::exchange::ExchangeResult;
 use super::revocation::enforce_revocations;
 use crate::meta_client::MetaClient;
-use crate::ranges::split::Splitter;
 use flotilla_access::Table;
+use flotilla_client::internal::protocol::Rejection;
+use flotilla_kv::database::TenantId;
 use flotilla_meta::descriptor::RangeDescriptor;
 use flotilla_meta::{Failed, NodeList, StoredAccess};
 use flotilla_range::view::View;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use multiraft::NodeId;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -38,6 +40,14 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The timeout for comparing the table with a peer's. It is long, so that a large table can cross a slow link.
 pub(super) const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// A function that prepares the ranges for the tenants with these new IDs by a deadline. It returns the first of those tenants
+/// whose span has keys already, if there is one.
+pub(crate) type PrepareSpans = Box<
+    dyn Fn(RangeInclusive<u32>, Instant) -> BoxFuture<'static, Result<Option<TenantId>, Rejection>>
+        + Send
+        + Sync,
+>;
+
 /// Connects this node's table with the meta group and the other nodes.
 pub(crate) struct Synchronizer {
     pub(crate) node: NodeId,
@@ -48,8 +58,7 @@ pub(crate) struct Synchronizer {
     pub(crate) node_list: watch::Receiver<NodeList>,
     /// The name in the certificate of the first admin, if this node has founded the cluster with 0.1.5 or later.
     pub(crate) first_admin: Option<String>,
-    /// Prepares the ranges of new tenants.
-    pub(crate) splitter: Splitter,
+    pub(crate) prepare_spans: PrepareSpans,
     /// Serializes the edits through this node, so that they do not conflict with each other.
     pub(crate) editing: tokio::sync::Mutex<()>,
 }

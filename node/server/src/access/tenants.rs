@@ -10,12 +10,11 @@ use flotilla_access::{
 };
 use flotilla_client::Error;
 use flotilla_kv::database::TenantId;
-use flotilla_placement::tenants::borders_of;
 use std::time::Instant;
 
 impl Synchronizer {
-    /// Gives the first tenant that `table` adds to `policy` a range of its own. The background task splits off the others, so
-    /// that a restore of many does not time out. Returns the first of the new IDs that has keys already, if there is one.
+    /// Prepares the ranges of the tenants that `table` adds to `policy`. Returns the first of the new IDs that has keys already,
+    /// if there is one.
     pub(super) async fn prepare_tenants(
         &self,
         policy: &Policy,
@@ -26,13 +25,7 @@ impl Synchronizer {
         if new_ids.is_empty() {
             return Ok(None);
         }
-        let borders = borders_of(TenantId(*new_ids.start())).collect();
-        let prepared = async {
-            // The range for the unused IDs has a leader now, while a new part of it would first have to elect one.
-            let occupied = self.splitter.first_tenant_with_keys(new_ids, until).await?;
-            self.splitter.add_borders(borders, until).await.map(|()| occupied)
-        };
-        prepared.await.map_err(|why| {
+        (self.prepare_spans)(new_ids, until).await.map_err(|why| {
             let reason = match Error::from(why) {
                 Error::Unknown => "the range from which it is split did not respond in time".to_owned(),
                 error => error.to_string(),

@@ -5,8 +5,6 @@
 
 use super::{LocalTable, Synchronizer};
 use crate::meta_client::MetaClient;
-use crate::ranges::split::Splitter;
-use crate::ranges::split_journal::SplitJournal;
 use bytes::Bytes;
 use flotilla_access::{Actor, Edit, EditErrorKind, Existence, Port, Table, UserChange};
 use flotilla_config::options::RespOptions;
@@ -14,7 +12,6 @@ use flotilla_kv::feature_level::BASE_LEVEL;
 use flotilla_meta::{self as meta, Applier, Command, Member};
 use flotilla_range::view::RangeRoute;
 use flotilla_router::service::{Kind, Request, Service};
-use flotilla_telemetry::metrics::{Identity, Metrics};
 use multiraft::{GroupId, NodeId, Outcome, Refusal, Ticket, Timestamp};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -136,26 +133,15 @@ fn synchronizer(node: u64, group: &Arc<MetaGroup>) -> Arc<Synchronizer> {
         default_user: true,
         ..RespOptions::default()
     };
-    let client = MetaClient::new(group.clone(), Duration::from_secs(5));
-    let cluster = String::new();
-    let metrics = Arc::new(Metrics::new(&Identity { cluster, node }));
-    let splitter = Splitter {
-        service: group.clone(),
-        view: flotilla_range::view::View::default(),
-        store: Weak::new(),
-        ids: Arc::default(),
-        journal: SplitJournal::new(NodeId(node), &metrics, client.clone()).0,
-        workers: 1,
-    };
     Arc::new(Synchronizer {
         node: NodeId(node),
         local: Arc::new(LocalTable::open("/nonexistent".as_ref(), &options, 1, false)),
-        meta: client,
+        meta: MetaClient::new(group.clone(), Duration::from_secs(5)),
         transport: Weak::new(),
         view: flotilla_range::view::View::default(),
         node_list: tokio::sync::watch::channel(meta::NodeList::default()).1,
         first_admin: None,
-        splitter,
+        prepare_spans: Box::new(|_, _| unreachable!("no edit creates a tenant")),
         editing: tokio::sync::Mutex::default(),
     })
 }

@@ -1,6 +1,6 @@
 //! Gives each tenant ranges of its own, and deletes the keys of removed tenants.
 //!
-//! The node that creates a tenant splits the ranges at its borders before it stores the table of users (`access/editor.rs`).
+//! The node that creates a tenant splits the ranges at its borders before it stores the table of users (`access/tenants.rs`).
 //! The task of this module adds the borders that are missing nevertheless, as after a restore of many tenants or an offline
 //! recovery. No merge removes them again (`node/placement/src/tenants.rs`).
 //!
@@ -147,12 +147,21 @@ impl TenantKeeper {
 }
 
 impl Splitter {
-    /// Splits the ranges at those `borders` of tenants that they lack.
-    pub(crate) async fn add_borders(
-        &self,
-        mut borders: BTreeSet<Bytes>,
+    /// Gives the first of the tenants with the `new_ids` a range of its own. The task splits off the others, so that a restore
+    /// of many does not time out. Returns the first of these tenants whose span has keys already, if there is one.
+    pub(crate) async fn prepare_tenants(
+        self,
+        new_ids: RangeInclusive<u32>,
         until: Instant,
-    ) -> Result<(), Rejection> {
+    ) -> Result<Option<TenantId>, Rejection> {
+        let borders = borders_of(TenantId(*new_ids.start())).collect();
+        // The range for the unused IDs has a leader now, while a new part of it would first have to elect one.
+        let occupied = self.first_tenant_with_keys(new_ids, until).await?;
+        self.add_borders(borders, until).await.map(|()| occupied)
+    }
+
+    /// Splits the ranges at those `borders` of tenants that they lack.
+    async fn add_borders(&self, mut borders: BTreeSet<Bytes>, until: Instant) -> Result<(), Rejection> {
         // These borders are never merged away, so even an outdated route proves that one exists.
         let routes = Arc::clone(&self.view.routes());
         borders.retain(|border| {
@@ -177,7 +186,7 @@ impl Splitter {
     }
 
     /// Returns the least of the `ids` whose span has a stored key, if there is one. `ids` must not be empty.
-    pub(crate) async fn first_tenant_with_keys(
+    async fn first_tenant_with_keys(
         &self,
         ids: RangeInclusive<u32>,
         until: Instant,

@@ -193,7 +193,7 @@ impl Core {
             clocks: self.clocks(options, &auto_split.metrics),
             gatherer: auto_split.gatherer.clone(),
             guard: self.users.guard.clone(),
-            access: self.synchronizer(options.node_id, &auto_split.splitter, runtime),
+            access: self.synchronizer(options.node_id, auto_split.splitter.clone(), runtime),
             view: self.view.clone(),
             transport: Arc::downgrade(&self.transport),
             health: health.clone(),
@@ -244,7 +244,7 @@ impl Core {
     }
 
     /// Creates the task that distributes the table of users, and lets it perform the guard's edits.
-    fn synchronizer(&self, node: NodeId, splitter: &Splitter, runtime: &Handle) -> Arc<Synchronizer> {
+    fn synchronizer(&self, node: NodeId, splitter: Splitter, runtime: &Handle) -> Arc<Synchronizer> {
         let synchronizer = Arc::new(Synchronizer {
             node,
             local: self.users.clone(),
@@ -253,7 +253,7 @@ impl Core {
             view: self.view.clone(),
             node_list: self.cluster_info.node_list.subscribe(),
             first_admin: self.bootstrap.founding.as_ref().and_then(|it| it.admin.clone()),
-            splitter: splitter.clone(),
+            prepare_spans: Box::new(move |ids, until| Box::pin(splitter.clone().prepare_tenants(ids, until))),
             editing: tokio::sync::Mutex::default(),
         });
         synchronizer.accept_edits(runtime);

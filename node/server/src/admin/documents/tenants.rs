@@ -168,7 +168,10 @@ pub(super) fn policy_of(source: &Source) -> Option<Arc<Policy>> {
 
 /// Returns `document`, whose items are ranges, with the field `tenant` in those that do not belong to the default tenant.
 pub(super) fn name_in_ranges(source: &Source, mut document: Document) -> Document {
-    let (Source::Local(local), Some(policy)) = (source, policy_of(source)) else {
+    let Source::Local(local) = source else {
+        return document;
+    };
+    let Some(policy) = policy_of(source) else {
         return document;
     };
     // The borders in the document may be hidden, so the tenant comes from the routes.
