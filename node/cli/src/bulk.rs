@@ -1,7 +1,5 @@
 //! The arguments and the connections that `backup`, `restore`, `export` and `import` share.
 
-pub(super) mod tenants;
-
 use super::connect::{ConnectArguments, connect_with};
 use super::inquire::source;
 use super::output::KeyFormat;
@@ -23,13 +21,6 @@ use flotilla_server::admin::inquiry::Question;
 use flotilla_server::admin::stats::Stats;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
-
-/// The limits that a tenant's own user assumes, because it cannot read the options. The nodes still enforce theirs.
-const UNKNOWN_LIMITS: Limits = Limits {
-    key_bytes: 64 << 10,
-    value_bytes: 512 << 20,
-    databases: TENANT_DATABASES as u64,
-};
 
 /// The choice of a backup.
 #[derive(Debug, Args)]
@@ -179,12 +170,8 @@ pub(super) async fn free_bytes(cluster: &Cluster) -> Result<Vec<u64>, Failure> {
     Ok(rooms.map(|room| room.unwrap_or(u64::MAX)).collect())
 }
 
-/// Returns the smallest limits among the nodes that respond, for the tenant of `cluster`.
+/// Returns the smallest limits among the nodes that respond.
 pub(super) async fn limits(cluster: &Cluster) -> Result<Limits, Failure> {
-    let is_default = cluster.tenant().is_default();
-    if !is_default && tenants::own_tenant(&cluster.client()).await?.is_some() {
-        return Ok(UNKNOWN_LIMITS);
-    }
     let least = least_options(cluster).await?;
     let mut value_bytes = least("limits.value_bytes_max")?;
     // A node of the previous release may be down, or may return until the upgrade is final. It cannot read longer values.
@@ -194,11 +181,7 @@ pub(super) async fn limits(cluster: &Cluster) -> Result<Limits, Failure> {
     Ok(Limits {
         key_bytes: least("limits.key_bytes_max")?,
         value_bytes,
-        databases: if is_default {
-            least("resp.databases")?
-        } else {
-            TENANT_DATABASES.into()
-        },
+        databases: least("resp.databases")?,
     })
 }
 

@@ -1,11 +1,11 @@
 //! `flotilla export`, which writes the keys of a cluster or of a backup as JSON lines or as an RDB file.
 
 use super::backup::{IdentityArguments, S3Arguments, backup_failure, show_progress};
-use super::bulk::tenants::{TenantArguments, roster};
 use super::bulk::{ChoiceArguments, KeyArguments, block_on, interruptible};
 use super::connect::ConnectArguments;
 use super::layout::Part::Line;
 use super::output::{self, Format};
+use super::tenant_choice::{TenantArguments, roster};
 use clap::{ArgGroup, Args, ValueEnum};
 use flotilla_backup::cut::{PinnedCut, Scope};
 use flotilla_backup::export::{self, Form, Sink};

@@ -50,6 +50,7 @@ mod split;
 mod start;
 mod status;
 mod tenant;
+mod tenant_choice;
 mod top;
 mod txn;
 mod upgrade;

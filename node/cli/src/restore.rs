@@ -5,13 +5,13 @@ mod tenants;
 use super::access_client::warn_of_unconfirmed;
 use super::backup::{IdentityArguments, RepositoryArguments, report_damage, with_progress};
 use super::bulk::{
-    ChoiceArguments, KeyArguments, block_on, connect_cluster, free_bytes, interruptible, least_options,
-    limits, rate,
+    ChoiceArguments, KeyArguments, block_on, connect_cluster, free_bytes, interruptible, least_options, rate,
 };
 use super::connect::ConnectArguments;
 use super::layout::Layout;
 use super::layout::Part::{Each, Line};
 use super::output::{self, Format, KeyFormat};
+use super::tenant_choice::limits;
 use super::user::UserImport;
 use crate::backup::backup_failure;
 use flotilla_config::exit::{Code, Failure};

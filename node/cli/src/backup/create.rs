@@ -7,7 +7,7 @@ use crate::bulk::{self, KeyArguments, block_on, connect_cluster, interruption};
 use crate::connect::ConnectArguments;
 use crate::layout::Part::Line;
 use crate::output::{self, Format};
-use crate::user;
+use crate::{tenant_choice, user};
 use clap::Args;
 use flotilla_backup::create::create;
 use flotilla_backup::format::Manifest;
@@ -93,7 +93,7 @@ async fn read_users(client: Client) -> Result<String, Error> {
 
 /// Returns the cluster's tenants for the scope and the manifest of a backup.
 async fn read_tenants(client: Client) -> Result<Roster, Error> {
-    let roster = bulk::tenants::roster(&client).await;
+    let roster = tenant_choice::roster(&client).await;
     roster.map_err(|failure| backup_error(failure).context("cannot read the tenants"))
 }
 

@@ -1,9 +1,9 @@
 //! The arguments of `flotilla import`, and the inputs that they name.
 
 use crate::backup::backup_failure;
-use crate::bulk::tenants::TenantArguments;
-use crate::bulk::{check_database, limits};
+use crate::bulk::check_database;
 use crate::connect::ConnectArguments;
+use crate::tenant_choice::{TenantArguments, limits};
 use clap::{Args, Subcommand};
 use flotilla_backup::cut::Cluster;
 use flotilla_backup::target::ClusterClock;

@@ -5,7 +5,7 @@
 
 use super::RestoreArguments;
 use crate::access_client::{edit, warn_of_unconfirmed};
-use crate::bulk::tenants::{check_own, own_tenant, roster};
+use crate::tenant_choice::{check_own, own_tenant, roster};
 use crate::user::Password;
 use flotilla_access::{DEFAULT_TENANT, Edit, Existence, Setting, TenantChange};
 use flotilla_backup::Roster;

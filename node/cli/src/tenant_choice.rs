@@ -1,18 +1,26 @@
 //! Finds the tenant that an import, an export or a restore concerns.
 
-use super::connect_cluster;
 use crate::access_client::{identity, table};
+use crate::bulk::{self, connect_cluster};
 use crate::connect::{ConnectArguments, denied};
 use clap::Args;
 use flotilla_access::DEFAULT_TENANT;
 use flotilla_backup::Roster;
 use flotilla_backup::cut::Cluster;
 use flotilla_backup::format::BackupTenant;
+use flotilla_backup::target::Limits;
 use flotilla_client::Client;
 use flotilla_client::internal::protocol::DENIED;
 use flotilla_config::exit::Failure;
-use flotilla_kv::database::TenantId;
+use flotilla_kv::database::{TENANT_DATABASES, TenantId};
 use flotilla_server::admin::documents::tenants::no_such_tenant;
+
+/// The limits that a tenant's own user assumes, because it cannot read the options. The nodes still enforce theirs.
+const UNKNOWN_LIMITS: Limits = Limits {
+    key_bytes: 64 << 10,
+    value_bytes: 512 << 20,
+    databases: TENANT_DATABASES as u64,
+};
 
 /// The choice of a tenant.
 #[derive(Debug, Args)]
@@ -65,6 +73,20 @@ pub(crate) fn check_own(own: &BackupTenant, name: Option<&str>) -> Result<(), Fa
         ))),
         _ => Ok(()),
     }
+}
+
+/// Returns the limits on the keys of the tenant of `cluster`.
+pub(crate) async fn limits(cluster: &Cluster) -> Result<Limits, Failure> {
+    if cluster.tenant().is_default() {
+        return bulk::limits(cluster).await;
+    }
+    if own_tenant(&cluster.client()).await?.is_some() {
+        return Ok(UNKNOWN_LIMITS);
+    }
+    Ok(Limits {
+        databases: TENANT_DATABASES.into(),
+        ..bulk::limits(cluster).await?
+    })
 }
 
 /// Returns all tenants of the cluster.
