@@ -372,7 +372,7 @@ impl Quota {
             while let Some(size) = sizes.join_next().await {
                 let size = size.ok()??;
                 total.keys += size.keys;
-                total.bytes += size.bytes;
+                total.bytes = total.bytes.saturating_add(size.bytes);
             }
         }
         Some(total)
@@ -387,7 +387,7 @@ async fn weigh(service: Arc<dyn Service>, mut range: RangeRoute) -> Option<Size>
             return None;
         };
         size.keys += number_at(&weight, 0);
-        size.bytes += number_at(&weight, 1);
+        size.bytes = size.bytes.saturating_add(number_at(&weight, 1));
         match continuation(&weight).filter(|next| is_within(&range, next)) {
             Some(next) => range.start = next,
             None => return Some(size),

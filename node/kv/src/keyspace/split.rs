@@ -97,7 +97,11 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn count(&mut self, row: &[u8], record_bytes: usize) {
         if self.is_counted(row) {
             self.counters.keys += 1;
-            self.counters.bytes += (row.len() + record_bytes) as u64;
+            // A restore supplies the size in the head of a collection, so the sum may be arbitrarily wrong.
+            self.counters.bytes = self
+                .counters
+                .bytes
+                .saturating_add((row.len() + record_bytes) as u64);
         }
     }
 
@@ -105,7 +109,10 @@ impl<S: State + ?Sized> Applier<'_, S> {
     pub(crate) fn uncount(&mut self, row: &[u8], record_bytes: usize) {
         if self.is_counted(row) {
             self.counters.keys -= 1;
-            self.counters.bytes -= (row.len() + record_bytes) as u64;
+            self.counters.bytes = self
+                .counters
+                .bytes
+                .saturating_sub((row.len() + record_bytes) as u64);
         }
     }
 
@@ -147,7 +154,7 @@ impl<S: State + ?Sized> Applier<'_, S> {
                 ControlFlow::Continue(())
             });
         self.counters.keys += keys as u64;
-        self.counters.bytes += size;
+        self.counters.bytes = self.counters.bytes.saturating_add(size);
         self.counters.uncounted = next;
         for (time, key) in due_times {
             due::change(self.state, &mut self.counters, &key, None, Some(time));

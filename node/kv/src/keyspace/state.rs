@@ -325,7 +325,7 @@ impl FeedUsage {
     /// Adds the feeds and the changes of other ranges.
     pub fn add(&mut self, other: &FeedUsage) {
         self.names.extend(other.names.iter().cloned());
-        self.bytes += other.bytes;
+        self.bytes = self.bytes.saturating_add(other.bytes);
         self.oldest_ms = self.oldest_ms.into_iter().chain(other.oldest_ms).min();
     }
 }
