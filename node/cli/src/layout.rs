@@ -9,7 +9,7 @@
 //! | `{lost?}` | Nothing, but requires a value other than `false`, 0 and an empty text or list. |
 //! | `{state=live?}` | Nothing, but requires this text. |
 //! | `node {leader}\|none` | The first alternative whose requirements hold, and none of whose values is null. |
-//! | `role [{role}\|-]` | A template of its own between the brackets, or nothing if it does not fit. |
+//! | `role [{role}\|-]` | A template of its own between the brackets, or nothing if it does not fit. Brackets do not nest. |
 //!
 //! If no alternative fits, a line is left out and a cell is empty. The values are never parsed as templates.
 

@@ -249,8 +249,12 @@ fn left(cluster_state: &ClusterState, id: u64, action: NodeAction) -> Result<Opt
     let mut led = Vec::new();
     let mut held = Vec::new();
     for (&number, range) in &cluster_state.ranges {
-        led.extend((range.leader == Some(id) || is_coming(number)).then_some(number));
-        held.extend(range.homes.contains(&id).then_some(number));
+        if range.leader == Some(id) || is_coming(number) {
+            led.push(number);
+        }
+        if range.homes.contains(&id) {
+            held.push(number);
+        }
     }
     match (action, cluster_state.nodes.get(&id).map(|node| node.state)) {
         (NodeAction::Drain, Some(NodeState::Draining)) if led.is_empty() => Ok(None),

@@ -183,8 +183,12 @@ async fn restore(arguments: &RestoreArguments, mapping: &Mapping, format: Format
     };
     // The user must see the restore's name and its warnings before the confirmation.
     if !arguments.dry_run {
-        let resuming = restore.is_resumed().then_some("resuming the restore of");
-        format.remark(&format!("{} {}", resuming.unwrap_or("restoring"), restore.name()));
+        let verb = if restore.is_resumed() {
+            "resuming the restore of"
+        } else {
+            "restoring"
+        };
+        format.remark(&format!("{verb} {}", restore.name()));
     }
     let warnings = [restore.warnings(), &plan.warnings].concat();
     warnings.iter().for_each(|warning| format.warn(warning));

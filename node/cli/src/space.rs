@@ -114,6 +114,7 @@ async fn measure(
         let query = SpaceQuery {
             within: within.to_vec(),
             id,
+            is_paced: false,
             // A node of 0.1.4 ignores the ID, and may measure a second time if a query is slow.
             max_age_ms: Some(started.elapsed().as_millis() as u64),
             is_exact: !arguments.quick,

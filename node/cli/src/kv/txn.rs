@@ -83,7 +83,12 @@ impl Operand {
     }
 
     fn key(&self) -> Result<Vec<u8>, String> {
-        self.1.key_argument(&self.0).map_err(|failure| failure.message)
+        self.1
+            .key_argument(&self.0)
+            .map_err(|failure| match failure.hint {
+                Some(hint) => format!("{}: {hint}", failure.message),
+                None => failure.message,
+            })
     }
 
     fn number<T: FromStr>(&self, what: &str) -> Result<T, String> {

@@ -132,11 +132,20 @@ impl DocumentRequest {
         let further_steps = match self.document {
             // The node waits for removed replicas to disappear before it asks for the ranges.
             Query::RangeCheck => stuck::REMOVAL_TIMEOUT + ANSWER_TIMEOUT,
-            // The outlook and the restores are read after the verdict.
-            Query::Status => 2 * GLANCE,
+            // These take a fresh verdict, or read the outlook and the restores after one.
+            Query::Status
+            | Query::SafeToStop { .. }
+            | Query::RangeExplanation { .. }
+            | Query::NodeExplanation { .. } => 2 * GLANCE,
+            // The local replicas are read before the other nodes are asked.
+            Query::Range { .. } | Query::Node { .. } => GLANCE,
+            // Without a leader, the nodes are asked after the first request has timed out.
+            Query::MetaMembers | Query::MetaStatus { .. } => self.timeout,
             _ => Duration::ZERO,
         };
-        self.timeout.saturating_add(further_steps + ANSWER_TIMEOUT)
+        self.timeout
+            .saturating_add(further_steps)
+            .saturating_add(ANSWER_TIMEOUT)
     }
 }
 
@@ -264,6 +273,7 @@ mod tests {
         let minute = Duration::from_secs(60);
         assert_eq!(wait(Query::Nodes, minute).as_secs(), 61);
         assert!(wait(Query::RangeCheck, minute) > minute + stuck::REMOVAL_TIMEOUT);
-        assert_eq!(wait(Query::Status, Duration::MAX), Duration::MAX);
+        assert_eq!(wait(Query::MetaMembers, minute).as_secs(), 121);
+        assert_eq!(wait(Query::MetaMembers, Duration::MAX), Duration::MAX);
     }
 }

@@ -3,7 +3,6 @@
 
 use flotilla_config::options::{NodeOptions, PageAccess, is_loopback};
 use flotilla_config::tls::Files;
-use flotilla_placement::words::named;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -44,13 +43,16 @@ fn has_ca_key_beside(key: &Path) -> bool {
 
 /// Returns one warning for each exposure in the cluster, with the nodes that have it.
 pub fn of_cluster<'a>(of_nodes: impl Iterator<Item = (u64, &'a [String])>) -> Vec<String> {
-    let mut nodes: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+    let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (node, exposures) in of_nodes {
         for exposure in exposures {
-            nodes.entry(exposure).or_default().push(node);
+            nodes.entry(exposure).or_default().push(node.to_string());
         }
     }
-    let warning = |(exposure, nodes): (&str, Vec<u64>)| format!("{}: {exposure}", named("node", &nodes));
+    let warning = |(exposure, nodes): (&str, Vec<String>)| match &nodes[..] {
+        [node] => format!("node {node}: {exposure}"),
+        _ => format!("nodes {}: {exposure}", nodes.join(", ")),
+    };
     nodes.into_iter().map(warning).collect()
 }
 

@@ -57,7 +57,9 @@ impl History {
             self.commands.pop_front();
         }
         // The first mark only starts an interval.
-        self.commands.extend(self.marks.front().map(|_| counts));
+        if !self.marks.is_empty() {
+            self.commands.push_back(counts);
+        }
         self.marks.push_back(mark);
     }
 

@@ -59,8 +59,10 @@ pub struct SpaceQuery {
     /// when to measure again.
     pub max_age_ms: Option<u64>,
     /// The ID that a command repeats in all its queries. It accepts a result that one of them has started, whatever
-    /// its age. Queries without an ID, such as those of the page, start a measurement only after a pause.
+    /// its age.
     pub id: Option<u64>,
+    /// Whether the query starts a measurement only after a pause, as those of the page do.
+    pub is_paced: bool,
     /// Whether the node must read every key, however long that takes.
     pub is_exact: bool,
     /// Whether the result names prefixes and keys.
@@ -115,7 +117,7 @@ impl Measurement {
     /// Returns `true` if `query` must not start another measurement yet, because this one has only just ended.
     fn delays(&self, query: &SpaceQuery) -> bool {
         let pause = (self.took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
-        query.id.is_none() && self.begun.elapsed() < self.took + pause
+        query.is_paced && self.begun.elapsed() < self.took + pause
     }
 }
 
@@ -319,7 +321,11 @@ mod tests {
         assert!(
             !result.suffices(&newest(Some(8)), &result.led) && !result.suffices(&newest(None), &result.led)
         );
-        assert!(result.delays(&newest(None)) && !result.delays(&newest(Some(8))));
-        assert!(!ended(7, 5).delays(&newest(None)));
+        let of_page = SpaceQuery {
+            is_paced: true,
+            ..newest(None)
+        };
+        assert!(result.delays(&of_page) && !result.delays(&newest(None)));
+        assert!(!ended(7, 5).delays(&of_page));
     }
 }

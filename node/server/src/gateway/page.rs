@@ -178,7 +178,8 @@ async fn document(
                 "/ui/stats.json" => Query::NodeStats,
                 "/ui/tenants.json" => Query::Tenants { only: None },
                 "/ui/top.json" => Query::Top { limit: LISTED },
-                _ => Query::Status,
+                "/ui/status.json" => Query::Status,
+                _ => return Err((StatusCode::NOT_FOUND, "there is no such document\n")),
             };
             answer(source, query, names).await.and_then(Result::ok)
         }
@@ -240,6 +241,7 @@ fn space(parameters: &str, headers: &HeaderMap, names: &KeyNames) -> Result<Quer
     }
     let usage = "invalid query: use prefix= with a prefix in URL-safe Base64, maxAgeMs=N and exact=true\n";
     let mut query = space_query(parameters).ok_or((StatusCode::BAD_REQUEST, usage))?;
+    query.is_paced = true;
     query.with_keys = names.shows_all();
     if !query.with_keys {
         // The size of a prefix would reveal whether its keys exist.

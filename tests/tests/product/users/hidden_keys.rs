@@ -39,6 +39,7 @@ fn only_a_user_who_may_see_all_keys_gets_their_names() {
             ("space.json", "\"databases\""),
             ("space.json?prefix=c2VjcmV0Og", "\"databases\""),
             ("slow.json", "\"outcome\""),
+            ("top.json", "\"kind\":\"key\""),
             ("ranges.json", "\"start\""),
             ("heat.json", "\"start\""),
             ("timeline.json", "split range"),
