@@ -142,7 +142,7 @@ mod tests {
         #[serde(tag = "type")]
         struct Tagged {
             #[serde(flatten)]
-            rest: std::collections::BTreeMap<String, Value>,
+            rest: BTreeMap<String, Value>,
         }
         #[derive(Serialize, Deserialize)]
         struct Command {

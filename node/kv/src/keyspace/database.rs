@@ -344,8 +344,8 @@ mod tests {
     fn a_database_of_the_default_tenant_is_encoded_as_its_number() {
         for number in [0, 127, 128, u16::MAX] {
             assert_eq!(
-                postcard::to_allocvec(&DatabaseId::from(number)),
-                postcard::to_allocvec(&number)
+                postcard::to_extend(&DatabaseId::from(number), Vec::new()),
+                postcard::to_extend(&number, Vec::new())
             );
         }
     }

@@ -21,7 +21,7 @@ impl UncachedGroup {
 
     /// Repeats `attempt` after its loads until it succeeds. Returns its result and the number of rounds that missed.
     fn retry<T>(&mut self, mut attempt: impl FnMut(&mut Machine) -> Result<T, LoadId>) -> (T, u8) {
-        for round in 0..multiraft::internal::limits::LOAD_ROUNDS_MAX {
+        for round in 0..internal::limits::LOAD_ROUNDS_MAX {
             match attempt(&mut self.machine) {
                 Ok(result) => return (result, round),
                 Err(load) => {
