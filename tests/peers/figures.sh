@@ -6,7 +6,7 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 defaults=(applications etcd redis sustained compression ranges many-ranges threads types slow probe cost splits idle placement
-    pipelines transactions backups cut tls restart scrape breadth collections)
+    pipelines transactions backups cut tls restart scrape breadth collections tenants shares)
 
 # Sets `limit` to a section's timeout in seconds, which is at least twice its usual time, and `run` to its command.
 select_section() {
@@ -25,6 +25,8 @@ select_section() {
     probe) limit=150 run=(env ROUNDS=3 SECONDS_EACH=2 WARMUP=1 DIR="$data" "$here/compare.sh" probe) ;;
     cost) limit=120 run=("$here/budget.py" "$FLOTILLA" --clients "1,64,1000") ;;
     splits) limit=240 run=("$here/splits.py" "$FLOTILLA" latency gap --rounds 3) ;;
+    tenants) limit=1200 run=("$here/tenants.py" "$FLOTILLA") ;;
+    shares) limit=720 run=("$here/shares.py" "$FLOTILLA") ;;
     idle) limit=600 run=("$here/idle.py" "$FLOTILLA" --ranges "16,2000,20000" --rest true --seconds 3 --settle 7) ;;
     placement) limit=480 run=("$here/placement.py" "$FLOTILLA" --megabytes 500 --seconds 15) ;;
     pipelines) limit=180 run=("$here/pipelines.py" "$FLOTILLA") ;;
