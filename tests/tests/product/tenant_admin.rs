@@ -156,9 +156,8 @@ fn a_tenant_has_its_own_ranges_until_it_is_removed() {
     assert_fails(&cluster, "tenant rm a", 4, "the tenant a and its 3 keys");
     assert_fails(&cluster, "tenant rm default --yes", 2, "cannot be removed");
     assert_fails(&cluster, "tenant rm nobody --yes", 3, "there is no tenant nobody");
-    let span = fence(&cluster, TenantId(1));
-    assert_fails(&cluster, "tenant rm a --yes", 4, "has fenced");
-    send(&cluster, SpanRequest::Unfence(span, RESTORE.to_owned()));
+    // The nodes lift the fence, which would block the deletion.
+    fence(&cluster, TenantId(1));
     assert_eq!(item(&cluster, "tenant rm a --yes")["keys"], 3);
     item(&cluster, "tenant rm b --yes");
     assert!(second.get::<_, Option<String>>("key:1").is_err());

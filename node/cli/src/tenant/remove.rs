@@ -10,11 +10,9 @@ use crate::{confirm, inquire};
 use clap::Args;
 use flotilla_access::{DEFAULT_TENANT, Edit};
 use flotilla_client::Client;
-use flotilla_client::internal::protocol::spans::KeySpan;
 use flotilla_config::exit::{Code, Failure};
-use flotilla_kv::database::TenantId;
 use flotilla_placement::words::{counted, size};
-use flotilla_server::admin::documents::{GLANCE, Query, not_understood};
+use flotilla_server::admin::documents::Query;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -23,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest wait for the deletion, whose duration does not depend on the number of keys.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
 const CONTINUES: &str = "the nodes keep trying, and `flotilla tenant ls` shows the keys that are left; `flotilla status` shows \
-    whether a range is unavailable, or a restore has fenced the keys";
+    whether a range is unavailable";
 
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArguments {
@@ -47,9 +45,7 @@ pub(super) fn run(arguments: &RemoveArguments, format: Format) -> Result<(), Fai
         only: Some(name.clone()),
     };
     let tenant = &with_client(connection, async |client| {
-        let tenant = inquire::fetch(client, connection, &query).await?.json["items"][0].take();
-        let id = serde_json::from_value(tenant["id"].clone()).map_err(|_| not_understood())?;
-        check_fences(client, name, id).await.map(|()| tenant)
+        Ok(inquire::fetch(client, connection, &query).await?.json["items"][0].take())
     })?;
     if !arguments.yes {
         confirm::deletion(&format!("the tenant {name} and its {}", contents(tenant)), name)?;
@@ -71,21 +67,6 @@ pub(super) fn run(arguments: &RemoveArguments, format: Format) -> Result<(), Fai
         report(&applied, details, layout, format);
         Ok(())
     })
-}
-
-/// Fails if a restore has fenced keys of the tenant, because its abort needs the tenant's name. A range that does not respond
-/// is ignored, because an operator must be able to lock a tenant out at any time.
-async fn check_fences(client: &Client, name: &str, id: TenantId) -> Result<(), Failure> {
-    let (start, end) = id.spans().swap_remove(0);
-    let segments = tokio::time::timeout(GLANCE, client.segments(&KeySpan { start, end })).await;
-    let mut segments = segments.into_iter().flatten().flatten();
-    if segments.any(|segment| segment.fence.is_some()) {
-        let message = format!("a restore or an import has fenced keys of the tenant {name}");
-        let hint =
-            "nothing was changed; finish or abort it first, and `flotilla status` shows which one it is";
-        return Err(Failure::new(Code::Conflict, message).hint(hint));
-    }
-    Ok(())
 }
 
 /// Describes the keys and the bytes in an item of the document.

@@ -13,8 +13,11 @@ use crate::requests::ask_until;
 use bytes::Bytes;
 use flotilla_access::{Guard, Policy};
 use flotilla_client::internal::protocol::Rejection;
+use flotilla_client::internal::protocol::spans::{KeySpan, SpanRequest, SpanResponse};
+use flotilla_gateway::native::spans as convert;
 use flotilla_kv::answer::failure_in;
 use flotilla_kv::database::{FlushScope, HIDDEN, TenantId};
+use flotilla_kv::spans::protocol::Reply;
 use flotilla_kv::txn::flush::FlushRequest;
 use flotilla_placement::tenants::{borders_of, first_border};
 use flotilla_range::apply::Loads;
@@ -80,10 +83,8 @@ impl TenantKeeper {
                 tracing::debug!(?why, "cannot split a range at the border of a tenant; will retry");
             }
             for (group, removed) in &duties.abandoned {
-                let may_have_keys = || self.loads.size(*group).is_none_or(|size| size.keys > 0);
                 if view.leads(*group).is_some()
-                    && may_have_keys()
-                    && let Err(why) = self.delete_keys(&policy, removed.clone()).await
+                    && let Err(why) = self.clear(&policy, *group, removed).await
                 {
                     tracing::debug!(
                         range = group.0,
@@ -123,6 +124,57 @@ impl TenantKeeper {
             }
         }
         duties
+    }
+
+    /// Removes the fences and the keys of the `removed` tenants, if the range `group` may have any.
+    async fn clear(
+        &self,
+        policy: &Policy,
+        group: GroupId,
+        removed: &RangeInclusive<u32>,
+    ) -> Result<(), Rejection> {
+        // A fence would block the flush, and `restore --abort` cannot name a removed tenant.
+        if self.splitter.view.fenced() > 0 {
+            self.lift_fences(removed).await?;
+        }
+        if self.loads.size(group).is_none_or(|size| size.keys > 0) {
+            self.delete_keys(policy, removed.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes all fences from the keys of the `removed` tenants. No client can read the half-loaded keys behind them.
+    async fn lift_fences(&self, removed: &RangeInclusive<u32>) -> Result<(), Rejection> {
+        let until = Instant::now() + TIMEOUT;
+        let start = first_border(TenantId(*removed.start()));
+        let (_, end) = TenantId(*removed.end()).spans().swap_remove(0);
+        let mut rest = Some(KeySpan { start, end });
+        while let Some(span) = rest {
+            let described = self
+                .ask_range(&SpanRequest::Describe(span.clone()), until)
+                .await?;
+            let SpanResponse::Segments { segments, end, .. } = described else {
+                return Err(Rejection::Unknown);
+            };
+            for segment in segments {
+                // The next round finds the rest of a fence whose range has been split meanwhile.
+                if let Some((name, _)) = segment.fence
+                    && let Some(fenced) = segment.span.overlap(&span)
+                {
+                    self.ask_range(&SpanRequest::Unfence(fenced, name), until).await?;
+                }
+            }
+            rest = span.after(end);
+        }
+        Ok(())
+    }
+
+    /// Sends `request` to the range of its first key, and returns the response.
+    async fn ask_range(&self, request: &SpanRequest, until: Instant) -> Result<SpanResponse, Rejection> {
+        let (key, kind, payload) = convert::request(request).ok_or_else(convert::malformed)?;
+        let answer = ask_until(&self.splitter.service, Target::Key(key), kind, payload, until).await?;
+        let response = Reply::decode(&answer).and_then(convert::response);
+        response.ok_or_else(|| convert::rejection(answer.clone()))
     }
 
     /// Deletes the keys and the functions of the first tenant among `removed` that has any.
