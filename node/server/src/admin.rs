@@ -124,6 +124,7 @@ pub(crate) struct Overview {
     /// The counters of the Redis commands, by command and by user.
     pub(crate) meters: Arc<flotilla_gateway::Meters>,
     pub(crate) tenant_meter: tenants::TenantMeter,
+    pub(crate) tenant_cuts: spans::tenant_cuts::TenantCuts,
     pub(crate) started: Instant,
     /// The runtime on which slow admin work is spawned.
     pub(crate) runtime: Handle,

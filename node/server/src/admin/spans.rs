@@ -6,6 +6,7 @@
 
 mod hidden;
 pub(crate) mod peers;
+pub(crate) mod tenant_cuts;
 
 use super::Overview;
 use crate::requests::{ask_until, empty_batch};
@@ -197,6 +198,11 @@ impl Overview {
         pin: bool,
         tenant: TenantId,
     ) -> Bytes {
+        let failed = |why: &str| SpanResponse::Refused(SpanRefusal::CutFailed(why.to_owned())).encode();
+        let needs_claim = pin && !tenant.is_default();
+        if needs_claim && !self.claim_cut(tenant).await {
+            return failed("a tenant may pin only one cut at a time; wait for the end of its other export");
+        }
         if pin {
             self.checkpoint_all().await;
         }
@@ -205,8 +211,12 @@ impl Overview {
             .cut(convert::owned(span), fences, pin, self.clocks.time(), |cut| {
                 drop(done.send(cut))
             });
-        let failed = |why: &str| SpanResponse::Refused(SpanRefusal::CutFailed(why.to_owned())).encode();
-        match taken.await {
+        let taken = taken.await;
+        if needs_claim {
+            let cut = taken.as_ref().ok().and_then(|outcome| outcome.as_ref().ok());
+            self.tenant_cuts.settle(tenant, cut.map(|cut| cut.id));
+        }
+        match taken {
             Ok(Ok(mut cut)) => {
                 confine(&mut cut, tenant);
                 let id = cut.id;

@@ -205,6 +205,7 @@ impl Core {
             top: Arc::default(),
             meters: self.resp_counters.meters.clone(),
             tenant_meter: crate::admin::tenants::TenantMeter::default(),
+            tenant_cuts: crate::admin::spans::tenant_cuts::TenantCuts::default(),
             timeline: Arc::new(Timeline::new(options.node_id)),
             options: options.clone(),
             history: parking_lot::Mutex::default(),

@@ -7,6 +7,7 @@ use crate::admin::Overview;
 use bytes::Bytes;
 use flotilla_client::internal::protocol::spans::{CutId, Position, SpanRefusal, SpanResponse};
 use flotilla_gateway::native::spans::owned;
+use flotilla_kv::database::TenantId;
 use flotilla_kv::spans::KeySpan;
 use flotilla_range::encoded_with;
 use flotilla_range::time::every;
@@ -34,8 +35,9 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The response to `Wait` if nothing has happened.
 const UNCHANGED: &[u8] = &[0];
-/// The response to `Checkpoint`, and to `Wait` if the reader should read again.
-const DONE: &[u8] = &[1];
+/// The response to `Checkpoint`, and to `Wait` if the reader should read again. It is also the positive response to
+/// `HasClaim`, whose negative one is `UNCHANGED`.
+pub(super) const DONE: &[u8] = &[1];
 
 /// A call from the node to which a client is connected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +57,8 @@ pub(crate) enum PeerCall {
     Read(CutId, KeySpan),
     /// Reads as `Read` does, and continues the collection at the span's start at the given part.
     Continue(CutId, KeySpan, Vec<u8>),
+    /// Asks whether the node has pinned a cut for a user of the tenant with this ID.
+    HasClaim(u32),
 }
 
 encoded_with!(CallKind::Span.tag() => PeerCall);
@@ -79,7 +83,12 @@ impl Overview {
                 let _ = timeout(super::CHECKPOINT_WAIT_MAX, self.checkpoint()).await;
                 reply(Bytes::from_static(DONE));
             })),
+            Some(PeerCall::HasClaim(tenant)) => {
+                let has_claim = self.has_claim(TenantId(tenant));
+                reply(Bytes::from_static(if has_claim { DONE } else { UNCHANGED }));
+            }
             Some(PeerCall::Describe(cut)) => {
+                self.tenant_cuts.keep(cut);
                 let described = self.view.pins().keep(cut, Instant::now()).ok_or(PinLost::Unknown);
                 reply(self.pinned(described.map(|cut| SpanResponse::Cut(Arc::unwrap_or_clone(cut)))));
             }
