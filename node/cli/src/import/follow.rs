@@ -189,8 +189,24 @@ async fn find_spool(arguments: &FollowerArguments) -> Result<Spool, Failure> {
     let has_tenant = arguments.tenant.tenant.is_none() || spool.tenant() == Ok(cluster.tenant());
     match Spool::find(&cluster).await.map_err(backup_failure) {
         Err(failure) if failure.code == Code::NotFound && spool.exists() && has_tenant => Ok(spool),
+        Ok(found) => check_tenant(&found, &cluster).map(|()| found),
         outcome => outcome,
     }
+}
+
+/// Fails if `spool` belongs to another tenant than `cluster`. A tenant's user can write any path into its fence.
+fn check_tenant(spool: &Spool, cluster: &Cluster) -> Result<(), Failure> {
+    // The caller reports a spool that is not on this machine.
+    if !spool.exists() || spool.tenant().map_err(backup_failure)? == cluster.tenant() {
+        return Ok(());
+    }
+    let path = spool.0.display().to_string();
+    let message = format!(
+        "the fence names the spool {}, which belongs to the import of another tenant",
+        path.escape_debug()
+    );
+    Err(Failure::new(Code::Conflict, message)
+        .hint("nothing was changed; name the follower's directory with --spool"))
 }
 
 pub(super) async fn status(arguments: &FollowerArguments, format: Format) -> Result<String, Failure> {
