@@ -34,6 +34,7 @@ use flotilla_client::internal::protocol::spans::{
     Changes, Cut, CutRange, FlushPoint, KeySpan, Position, SpanRefusal, SpanRequest, SpanResponse,
 };
 use flotilla_client::{Client, Cursor, SpanError};
+use flotilla_kv::database::TenantId;
 use futures_util::{StreamExt, stream};
 use state::State;
 use std::sync::{Arc, OnceLock};
@@ -230,10 +231,11 @@ impl Pause<'_> {
             let scope = &self.reader.job.scope;
             let mut points = earliest_flush(stops.clone());
             // A key without a point would keep a later position, so the backup would mix two moments.
-            if covers(&points, cut, scope) {
-                return Ok(Some(points));
-            }
-            if !tenants.is_empty() {
+            if tenants.is_empty() {
+                if covers(&points, cut, scope) {
+                    return Ok(Some(points));
+                }
+            } else {
                 match partial_flush(&stops, cut, scope, tenants) {
                     Some(partial) => points = partial,
                     None => return Ok(Some(stops)),
@@ -422,7 +424,11 @@ fn earliest_flush(mut stops: Vec<FlushPoint>) -> Vec<FlushPoint> {
 /// Returns `true` if each key of `scope` that lies in `cut` has one of the `points`.
 pub(crate) fn covers(points: &[FlushPoint], cut: &Cut, scope: &Scope) -> bool {
     let stopped: SpanSet = points.iter().map(|point| point.span.clone()).collect();
-    let lanes = lanes(cut, scope);
+    let lanes = match scope {
+        // A failed `tenant add` can leave empty ranges in a cluster without tenants, and no flush locks those.
+        Scope::All => lanes(cut, &Scope::of_tenant(TenantId::DEFAULT)),
+        _ => lanes(cut, scope),
+    };
     lanes.iter().all(|lane| stopped.outside(&lane.span).is_empty())
 }
 

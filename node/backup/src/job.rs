@@ -126,7 +126,7 @@ impl Job {
         let covered = SpanSet::from_iter(self.scope.spans());
         for tenant in &mut tenants {
             // The tenant may have stopped being a cache since the scope was chosen.
-            tenant.is_cache |= !covered.covers(&Scope::visible_spans(tenant.id));
+            tenant.is_uncovered = !covered.covers(&Scope::visible_spans(tenant.id));
         }
         Ok(tenants)
     }

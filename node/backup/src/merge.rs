@@ -59,7 +59,7 @@ pub struct Chain {
     full: BackupId,
     sections: Vec<Section>,
     changes: Changes,
-    /// A version that no key of any of the backups had exceeded.
+    /// A version that no selected key of any of the backups had exceeded.
     pub(crate) version_max: u64,
     /// Limits that suffice for all records of the needed parts. The selected keys may need less.
     pub(crate) sufficient: Limits,
@@ -143,7 +143,7 @@ fn spans_of(mapping: &Mapping, part: &Part) -> Vec<KeySpan> {
     mapping.spans_of((first.database, &first.key), (last.database, &last.key))
 }
 
-/// Returns the parts of a backup that may hold selected keys, and the backup's highest version.
+/// Returns the parts of a backup that may hold selected keys, and the highest version of those keys.
 async fn needed_parts(selection: &Selection, manifest: &Manifest) -> Result<(Vec<Part>, u64)> {
     let mut index = selection
         .repository
@@ -152,7 +152,8 @@ async fn needed_parts(selection: &Selection, manifest: &Manifest) -> Result<(Vec
     index
         .parts
         .retain(|part| !spans_of(&selection.mapping, part).is_empty());
-    Ok((index.parts, index.version_max))
+    let version = index.version_within(&selection.mapping.source().spans());
+    Ok((index.parts, version))
 }
 
 /// Divides the target into sections that begin where the parts of the full backup do.

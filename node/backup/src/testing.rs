@@ -66,6 +66,7 @@ impl Fixture {
         }
         let index = Index {
             version_max: 9,
+            versions: Vec::new(),
             parts: writer.finish().await.unwrap(),
             users: None,
         };

@@ -2,7 +2,7 @@
 
 use crate::access_client::{identity, table};
 use crate::bulk::{self, connect_cluster};
-use crate::connect::{ConnectArguments, denied};
+use crate::connect::{ConnectArguments, denied, unhealthy};
 use clap::Args;
 use flotilla_access::DEFAULT_TENANT;
 use flotilla_backup::Roster;
@@ -89,16 +89,23 @@ pub(crate) async fn limits(cluster: &Cluster) -> Result<Limits, Failure> {
     })
 }
 
-/// Returns all tenants of the cluster.
+/// Returns all tenants of the cluster. Fails if it uses tenants, and the meta group does not confirm the list.
 pub(crate) async fn roster(client: &Client) -> Result<Roster, Failure> {
-    let table = table(client).await?.table;
+    let copy = table(client).await?;
+    let table = copy.table;
+    // The backups of a cluster without tenants must not depend on the meta group. If this copy lacks the very first
+    // tenant, a restore warns about its keys.
+    if !copy.is_current && table.uses_tenants() {
+        let failure = unhealthy("the meta group does not respond, so the list of tenants may be outdated");
+        return Err(failure.hint("try again, or run `flotilla status` to see what is wrong"));
+    }
     let stored = table.tenants.iter().map(|(name, tenant)| BackupTenant {
         name: name.clone(),
         id: tenant.id,
         max_bytes: tenant.max_bytes,
         is_cache: tenant.is_cache,
         keyspace_events: tenant.keyspace_events.clone(),
-        before_flush_at_ms: None,
+        ..BackupTenant::default()
     });
     let mut tenants: Vec<BackupTenant> = stored.collect();
     if table.uses_tenants() && !table.tenants.contains_key(DEFAULT_TENANT) {

@@ -3,7 +3,7 @@
 use crate::backups::site::{CommandOutcome, Site, assert_fails};
 use crate::migration::server::RedisServer;
 use crate::migration::{follow, ok};
-use flotilla_backup::format::{BackupId, Manifest, format_time};
+use flotilla_backup::format::{BackupId, Manifest, Purpose, format_time};
 use flotilla_backup::target::now_ms;
 use flotilla_client::internal::protocol::spans::{
     KeySpan, Position, Record, SpanRefusal, SpanRequest, SpanResponse,
@@ -293,6 +293,7 @@ fn a_running_redis_moves_into_a_tenant_beside_backups() {
         assert!(query::<String>(&mut connection, "INFO keyspace").contains("db0:keys=2,"));
     }
 
+    assert_fence_cannot_name_foreign_spool(&site);
     ok(&site, "import finish --tenant shop");
     drop(follower);
     ok(
@@ -304,6 +305,19 @@ fn a_running_redis_moves_into_a_tenant_beside_backups() {
     let () = query(&mut shop, "SELECT 3");
     assert_eq!(query::<u64>(&mut shop, "EXISTS moved copied"), 2);
     assert_eq!(ok(&site, "export --database 3"), "");
+}
+
+/// Asserts that a fence in the first tenant, `mail`, cannot finish the running import of `shop`.
+fn assert_fence_cannot_name_foreign_spool(site: &Site) {
+    let status: serde_json::Value =
+        serde_json::from_str(&ok(site, "import status --tenant shop -o json")).unwrap();
+    let purpose = Purpose::Import {
+        spool: status["items"][0]["spool"].as_str().map(str::to_owned),
+        empty: true,
+    };
+    let purpose = purpose.encode();
+    call(site, "client", fence(1, 0, str::from_utf8(&purpose).unwrap())).unwrap();
+    assert_fails(&site.run("import finish --tenant mail"), 4, "another tenant");
 }
 
 /// Adds a user with these `flags`, and a certificate in the directory with its `name`.
@@ -497,4 +511,72 @@ fn assert_requests_stay_in_tenant(site: &Site) {
         );
     }
     assert!(call(site, "client", SpanRequest::KeepCut(cut.id)).is_ok());
+}
+
+/// Returns the request that fences database 0 of the tenant with this `id` for the given `purpose`.
+fn fence(id: u32, version_min: u64, purpose: &str) -> SpanRequest {
+    SpanRequest::FenceFor {
+        span: span_of(TenantId(id).database(0)),
+        name: "r".to_owned(),
+        version_min,
+        may_have_keys: true,
+        purpose: purpose.to_owned().into(),
+    }
+}
+
+#[test]
+fn one_tenant_blocks_neither_backups_nor_the_restores_of_others_nor_its_removal() {
+    let site = start(&["shop", "mail"]);
+    add_user(&site, "owner", "--tenant shop --rules ~* --rules +@all");
+    add_user(&site, "postman", "--tenant mail --rules ~* --rules +@all");
+    let span = span_of(TenantId(1).database(0));
+    let pin = SpanRequest::Cut {
+        span: span.clone(),
+        pin: true,
+    };
+    let Ok(SpanResponse::Cut(cut)) = call(&site, "owner", pin.clone()) else {
+        panic!("the first cut has failed")
+    };
+    let second = call(&site, "owner", pin.clone());
+    assert!(format!("{second:?}").contains("only one cut"), "{second:?}");
+    call(&site, "owner", SpanRequest::ReleaseCut(cut.id)).unwrap();
+    wait_until("the next cut", || call(&site, "owner", pin.clone()).is_ok());
+
+    let purpose = r#"{"kind":"key_import"}"#;
+    call(&site, "owner", fence(1, 1 << 60, purpose)).unwrap();
+    call(&site, "owner", SpanRequest::Unfence(span, "r".to_owned())).unwrap();
+    site.create("backups");
+    assert_fails(
+        &run_as(&site, "postman", "restore backups --replace --yes"),
+        0,
+        "",
+    );
+    assert_filled(&mut open(&site, "mail"), "mail");
+
+    call(&site, "owner", fence(1, 0, purpose)).unwrap();
+    ok(&site, "tenant rm shop --yes");
+    assert!(
+        manifest(&site, &site.create("backups"))
+            .contents
+            .left_out
+            .is_empty()
+    );
+}
+
+#[test]
+fn a_restore_warns_about_the_keys_of_a_tenant_that_the_manifest_lacks() {
+    let site = start(&["default"]);
+    let before = site.create("backups");
+    site.cluster.add_tenant("shop", &[]);
+    fill(&mut open(&site, "shop"), "shop");
+    let id = site.create("backups");
+    let mut outdated = manifest(&site, &id);
+    outdated.contents.tenants.clear();
+    let path = site.path(&format!("backups/{id}/{}", Manifest::FILE));
+    std::fs::write(path, outdated.encode()).unwrap();
+    for (id, warns) in [(before, false), (id, true)] {
+        let outcome = site.run(&format!("restore backups --id {id} --replace --dry-run"));
+        assert_fails(&outcome, 0, "");
+        assert_eq!(outcome.stderr.contains("does not list"), warns, "{outcome:?}");
+    }
 }

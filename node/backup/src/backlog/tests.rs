@@ -315,7 +315,6 @@ fn only_the_points_of_one_flush_in_all_ranges_are_a_cut() {
 
 #[test]
 fn each_tenant_stops_at_its_own_flush_with_all_its_keys() {
-    use flotilla_kv::database::TenantId;
     let tenants = [1, 2].map(|id| BackupTenant {
         id: TenantId(id),
         ..BackupTenant::default()
@@ -346,4 +345,21 @@ fn each_tenant_stops_at_its_own_flush_with_all_its_keys() {
         partial_flush(&partial, &cut, &Scope::All, &tenants).as_deref(),
         Some(&partial[1..])
     );
+}
+
+#[test]
+fn a_flush_in_a_cluster_without_tenants_needs_no_point_for_their_keys() {
+    let point = |span| FlushPoint {
+        span,
+        tenant: 0,
+        database: None,
+        version: 11,
+        time_ms: 1000,
+        is_recorded: true,
+        id: [1, 1, 1],
+    };
+    let cut = cut_of(&["m"], &[15, 25]);
+    let points = Vec::from_iter(key_spans(TenantId::DEFAULT.spans()).into_iter().map(point));
+    assert!(covers(&points, &cut, &Scope::All));
+    assert!(!covers(&points[1..], &cut, &Scope::All));
 }

@@ -184,6 +184,7 @@ pub(super) fn example_index() -> Index {
     };
     Index {
         version_max: 17,
+        versions: Vec::new(),
         parts: vec![part],
         users: None,
     }

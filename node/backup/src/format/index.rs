@@ -4,6 +4,7 @@ use super::manifest::{Contents, Counts, StoredFile};
 use super::record::Key;
 use super::{DecodeError, json};
 use bytes::Bytes;
+use flotilla_client::internal::protocol::spans::{KeySpan, Position};
 use serde::{Deserialize, Serialize};
 
 /// The parts of a backup, or of one process's share of it.
@@ -11,6 +12,9 @@ use serde::{Deserialize, Serialize};
 pub struct Index {
     /// A version that no key had exceeded at the cut. A restore gives its keys higher versions.
     pub version_max: u64,
+    /// Such a version for the ranges of each tenant, in key order. The list is empty if all ranges belong to one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "json::cursor")]
+    pub versions: Vec<Position>,
     /// The parts. In the index of a whole backup, they are in key order and do not overlap.
     pub parts: Vec<Part>,
     /// The cluster's users, in the form of `flotilla user export`. Only an encrypted index may have them.
@@ -50,6 +54,18 @@ impl Index {
         counts
     }
 
+    /// Returns a version that no key of `spans` had exceeded. A tenant's user can raise the versions of its own ranges,
+    /// which must not affect the restores of other tenants.
+    pub(crate) fn version_within(&self, spans: &[KeySpan]) -> u64 {
+        if self.versions.is_empty() {
+            return self.version_max;
+        }
+        let is_selected =
+            |position: &&Position| spans.iter().any(|span| span.overlap(&position.span).is_some());
+        let selected = self.versions.iter().filter(is_selected);
+        selected.map(|position| position.version).max().unwrap_or(0)
+    }
+
     /// Encodes the index.
     pub fn encode(&self) -> Bytes {
         serde_json::to_vec(&json::versioned(self, super::FORMAT))
@@ -87,6 +103,11 @@ impl Index {
     pub(crate) fn join(shares: Vec<Index>, contents: &Contents) -> Result<Index, String> {
         let mut index = Index {
             version_max: shares.iter().map(|share| share.version_max).max().unwrap_or(0),
+            // All shares have the same cut.
+            versions: shares
+                .first()
+                .map(|share| share.versions.clone())
+                .unwrap_or_default(),
             users: shares.iter().find_map(|share| share.users.clone()),
             parts: shares.into_iter().flat_map(|share| share.parts).collect(),
         };

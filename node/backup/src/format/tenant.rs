@@ -19,6 +19,10 @@ pub struct BackupTenant {
     /// Whether it was a cache. Only its functions count then, even if an earlier backup of the chain has other keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_cache: bool,
+    /// Whether the backup does not cover its keys, because it was a cache when the backup began. Only its functions
+    /// count then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_uncovered: bool,
     /// The value of `notify-keyspace-events`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub keyspace_events: String,
@@ -28,6 +32,11 @@ pub struct BackupTenant {
 }
 
 impl BackupTenant {
+    /// Returns `true` if a restore takes the tenant's keys, and not only its functions.
+    pub fn has_keys(&self) -> bool {
+        !self.is_cache && !self.is_uncovered
+    }
+
     /// Returns the default tenant of a cluster that has never used tenants.
     pub fn only() -> BackupTenant {
         BackupTenant {

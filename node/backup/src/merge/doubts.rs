@@ -1,7 +1,8 @@
 //! Finds the reasons why a backup may not hold the state that the operator expects.
 
 use super::{Choice, Mapping, Selection};
-use crate::format::{BackupId, LeftOut, format_time};
+use crate::cut::key_spans;
+use crate::format::{BackupId, BackupTenant, LeftOut, Manifest, format_time};
 use crate::target::now_ms;
 use crate::{Error, ErrorKind, Result};
 
@@ -43,6 +44,7 @@ impl Selection {
     pub async fn doubts(&self, choice: &Choice) -> Result<Vec<Doubt>> {
         let manifest = self.repository.manifest(&self.backup).await?;
         let mut doubts = Vec::from_iter(of_time(&self.backup, choice, now_ms()));
+        doubts.extend(of_flushes(&manifest, &self.mapping, choice, now_ms()));
         doubts.extend(of_fences(&manifest.contents.left_out, &self.mapping));
         match doubts.iter().find(|doubt| doubt.lacks_keys) {
             Some(doubt) if !matches!(choice, Choice::Id(_)) => Err(doubt.error(&self.backup)),
@@ -71,6 +73,36 @@ pub(crate) fn of_time(backup: &BackupId, choice: &Choice, now_ms: u64) -> Option
         is_grave: gap_ms > FAR_MS && *choice != Choice::Newest,
         lacks_keys: false,
     })
+}
+
+/// Returns a doubt for each selected tenant that the backup holds just before a flush, if that flush precedes the
+/// requested time by more than the interval since the previous backup.
+fn of_flushes(manifest: &Manifest, mapping: &Mapping, choice: &Choice, now_ms: u64) -> Vec<Doubt> {
+    let requested_ms = match choice {
+        Choice::At(time_ms) => *time_ms,
+        Choice::Newest => now_ms,
+        Choice::Id(_) => manifest.time_ms(),
+    };
+    let parent_ms = manifest.parent.as_ref().map_or(0, BackupId::time_ms);
+    let interval_ms = manifest.time_ms().saturating_sub(parent_ms);
+    let selected = mapping.source().spans();
+    let doubt = |tenant: &BackupTenant| {
+        let flush_ms = tenant.before_flush_at_ms?;
+        let own = key_spans(tenant.id.spans());
+        let is_selected = own
+            .iter()
+            .any(|own| selected.iter().any(|span| span.overlap(own).is_some()));
+        (is_selected && requested_ms.saturating_sub(flush_ms) > interval_ms).then(|| Doubt {
+            text: format!(
+                "the backup has the tenant {} as it was just before its flush at {}, without its later changes",
+                tenant.name.escape_debug(),
+                format_time(flush_ms)
+            ),
+            is_grave: false,
+            lacks_keys: false,
+        })
+    };
+    manifest.contents.tenants.iter().filter_map(doubt).collect()
 }
 
 /// Returns a doubt for each fence that has kept some of the keys of `mapping` out of the backup.

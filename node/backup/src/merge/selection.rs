@@ -1,10 +1,13 @@
 //! Chooses the backup to read.
 
-use super::Mapping;
+use super::{Chain, Mapping};
+use crate::Progress;
 use crate::cut::Scope;
 use crate::format::{BackupId, BackupTenant, DEFAULT_TENANT, Manifest};
 use crate::{Error, ErrorKind, Identity, Repository, Result};
+use bytes::Bytes;
 use chrono::DateTime;
+use flotilla_client::internal::protocol::spans::split_stored_key;
 
 /// The way in which a backup is chosen from a repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +94,29 @@ impl Selection {
         Ok(self.repository.manifest(&self.backup).await?.contents.tenants)
     }
 
+    /// Returns `true` if the backup has a key of a tenant other than the default one, whatever its manifest lists.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an index or a part cannot be read.
+    pub async fn has_keys_of_tenants(&self) -> Result<bool> {
+        let (start, _) = flotilla_kv::database::tenants();
+        let (database, first_key) = split_stored_key(&start);
+        // The first byte is the same in the IDs of all tenants.
+        let prefix = Bytes::copy_from_slice(&first_key[..1]);
+        let selection = Selection {
+            mapping: Scope::Prefix { database, prefix }.into(),
+            ..self.clone()
+        };
+        let chain = Chain::open(selection, &Progress::default()).await?;
+        for section in chain.sections() {
+            if chain.read(section).await?.next().await?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Selects the backup that precedes a flush of `tenant` instead, if `choice` names the moment before one.
     ///
     /// # Errors
@@ -119,7 +145,7 @@ impl Selection {
             .find(|tenant| tenant.name == name);
         let (message, hint) = match found {
             None if name == DEFAULT_TENANT => return Ok(BackupTenant::only()),
-            Some(tenant) if !tenant.is_cache => return Ok(tenant),
+            Some(tenant) if tenant.has_keys() => return Ok(tenant),
             Some(_) => (
                 format!("backup {backup} has no keys of the tenant {name}, because it was a cache"),
                 "choose another tenant with --tenant, or a backup from before it became a cache with --at",

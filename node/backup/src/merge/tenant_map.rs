@@ -16,8 +16,8 @@ pub struct TenantMap(Arc<BTreeMap<TenantId, Destination>>);
 struct Destination {
     /// The tenant's ID in the target.
     id: TenantId,
-    /// Whether only the functions are taken.
-    is_cache: bool,
+    /// Whether the keys are taken, and not only the functions.
+    has_keys: bool,
 }
 
 /// Returns the only span of a tenant other than the default one.
@@ -38,8 +38,8 @@ impl TenantMap {
                 id.is_default(),
                 "the default tenant must stay the default"
             );
-            let is_cache = tenant.is_cache;
-            (tenant.id, Destination { id, is_cache })
+            let has_keys = tenant.has_keys();
+            (tenant.id, Destination { id, has_keys })
         });
         TenantMap(Arc::new(entries.collect()))
     }
@@ -62,7 +62,7 @@ impl TenantMap {
     pub(super) fn apply(&self, stored: Bytes) -> Option<Bytes> {
         let (id, key) = database::split(&stored);
         let destination = self.0.get(&id.tenant())?;
-        if destination.is_cache && id.number() != HIDDEN {
+        if !destination.has_keys && id.number() != HIDDEN {
             return None;
         }
         if destination.id == id.tenant() {

@@ -50,6 +50,7 @@ async fn write(
     }
     let index = Index {
         version_max: 100 - number,
+        versions: Vec::new(),
         parts: writer.finish().await.unwrap(),
         users: None,
     };

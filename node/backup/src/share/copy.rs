@@ -9,6 +9,7 @@ use crate::format::{BackupId, Contents, Index, Part, Record};
 use crate::job::Job;
 use crate::task::Task;
 use flotilla_client::internal::protocol::spans::{self, Cut};
+use flotilla_kv::database::TenantId;
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -60,9 +61,30 @@ pub(crate) fn index_of(cut: &Cut, parts: Vec<Part>, users: Option<String>) -> In
     let versions = cut.ranges.iter().map(|range| range.position.version);
     Index {
         version_max: versions.max().unwrap_or(0),
+        versions: tenant_versions(cut),
         parts,
         users,
     }
+}
+
+/// Joins the neighbouring ranges of `cut` that start in the same tenant, and returns the highest version of each group.
+/// The list is empty if there is only one group.
+fn tenant_versions(cut: &Cut) -> Vec<spans::Position> {
+    let tenant = |position: &spans::Position| TenantId::of(&position.span.start);
+    let mut joined: Vec<spans::Position> = Vec::new();
+    for position in cut.ranges.iter().map(|range| &range.position) {
+        match joined.last_mut() {
+            Some(last) if tenant(last) == tenant(position) => {
+                last.span.end.clone_from(&position.span.end);
+                last.version = last.version.max(position.version);
+            }
+            _ => joined.push(position.clone()),
+        }
+    }
+    if joined.len() == 1 {
+        joined.clear();
+    }
+    joined
 }
 
 async fn copy_slices(job: Job, queue: Queue, mut writer: PartWriter) -> Result<Vec<Part>> {

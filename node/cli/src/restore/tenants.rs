@@ -38,6 +38,8 @@ pub(super) struct TenantPlan {
     pub(super) warnings: Vec<String>,
     /// The tenants that the target has.
     existing: BTreeMap<String, BackupTenant>,
+    /// Whether the restore fences the keys of all possible tenants, because neither side has any.
+    fences_all: bool,
     /// The ID of the tenant that will have been created last.
     last: TenantId,
     /// The tenants that get the settings of the backup, each with its ID in the target.
@@ -116,6 +118,7 @@ impl TenantPlan {
             selection.prefer_flush_of(&source, choice).await?;
         }
         if self.target.is_none() && self.existing.is_empty() && selection.tenants().await?.is_empty() {
+            self.fences_all = is_whole;
             return Ok(TenantId::DEFAULT);
         }
         if let Some(id) = self.id_of(&target) {
@@ -129,7 +132,13 @@ impl TenantPlan {
             }
         }
         if is_whole {
-            selection.mapping = self.map_all(selection.tenants().await?);
+            let tenants = selection.tenants().await?;
+            if tenants.is_empty() && Box::pin(selection.has_keys_of_tenants()).await? {
+                let text = "the backup has keys of tenants that its manifest does not list, so they are not \
+                    restored; choose a later backup to get them";
+                self.warnings.push(text.to_owned());
+            }
+            selection.mapping = self.map_all(tenants);
             return Ok(TenantId::DEFAULT);
         }
         let tenant = selection.tenant(&source).await?;
@@ -161,7 +170,7 @@ impl TenantPlan {
             .find(|tenant| tenant.id.is_default() && tenant.max_bytes.is_some());
         self.created.extend(limited.filter(|_| !has_limit).cloned());
 
-        let caches = tenants.iter().filter(|tenant| tenant.is_cache);
+        let caches = tenants.iter().filter(|tenant| !tenant.has_keys());
         self.warnings.extend(warning(
             "these tenants were caches, so they get no keys",
             caches.map(|cache| &cache.name),
@@ -232,6 +241,9 @@ impl TenantPlan {
             .await?;
             warn_of_unconfirmed(&applied);
         }
+        if self.fences_all {
+            return check_no_tenants(client).await;
+        }
         if self.is_own || (self.existing.is_empty() && self.created.is_empty()) {
             return Ok(());
         }
@@ -262,6 +274,16 @@ impl TenantPlan {
             item["password"] = json!(password.generated);
         }
     }
+}
+
+/// Fails if the target has a tenant other than the default one, whose keys the restore would delete.
+async fn check_no_tenants(client: &Client) -> Result<(), Failure> {
+    let tenants = roster(client).await?.tenants;
+    let Some(added) = tenants.iter().find(|tenant| !tenant.id.is_default()) else {
+        return Ok(());
+    };
+    let message = format!("the tenant {} was added after the restore had begun", added.name);
+    Err(Failure::new(Code::Conflict, message).hint("no key was changed; repeat the command"))
 }
 
 fn is_default(name: &str) -> bool {

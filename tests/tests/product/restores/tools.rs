@@ -164,6 +164,7 @@ impl Site {
             }
             let index = Index {
                 version_max: VERSION_MAX,
+                versions: Vec::new(),
                 parts: writer.finish().await?,
                 users: None,
             };
