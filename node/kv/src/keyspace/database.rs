@@ -272,6 +272,7 @@ fn tenant_start(id: u32) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::encoding::encode;
     use crate::{Span, tag};
 
     const TENANTS: [TenantId; 5] = [
@@ -343,10 +344,7 @@ mod tests {
     #[test]
     fn a_database_of_the_default_tenant_is_encoded_as_its_number() {
         for number in [0, 127, 128, u16::MAX] {
-            assert_eq!(
-                postcard::to_extend(&DatabaseId::from(number), Vec::new()),
-                postcard::to_extend(&number, Vec::new())
-            );
+            assert_eq!(encode(&DatabaseId::from(number)), encode(&number));
         }
     }
 
