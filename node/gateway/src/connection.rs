@@ -156,6 +156,7 @@ impl Connection {
 
     /// Lets other connections run, and then permits further reads.
     async fn yield_thread(&mut self) {
+        self.session.note_yield();
         let link = &self.session.user_link;
         if link.is_node_shared() {
             link.user().wait_for_turn().await;

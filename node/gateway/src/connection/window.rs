@@ -34,7 +34,7 @@ const FLOOR_WEIGHT: usize = 32 << 10;
 const FLOORS_WEIGHT: usize = 4 << 20;
 /// The weight that the connections of one tenant may have in flight while tenants compete, if a round can take
 /// `ALLOWANCE_ROUND`, and the largest factor by which slower rounds increase it.
-const ALLOWANCE_WEIGHT: usize = 64 << 10;
+const ALLOWANCE_WEIGHT: usize = 256 << 10;
 const ALLOWANCE_ROUND: Duration = Duration::from_millis(4);
 const ALLOWANCE_FACTOR_MAX: u128 = 16;
 /// The largest factor by which a window grows in one round.
@@ -73,6 +73,7 @@ impl Windows {
             return true;
         }
         if self.share.is_contended() && self.commands.in_flight >= self.allowance() {
+            self.share.note_delay();
             return false;
         }
         let has_spare = self.share.others() + self.commands.in_flight < SPARE_WEIGHT;

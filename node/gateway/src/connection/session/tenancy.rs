@@ -1,4 +1,4 @@
-//! Moves a connection to the tenant of its user, and makes it wait for that tenant's `Quota`.
+//! Moves a connection to the tenant of its user, and makes it wait for that tenant's `Quota` and fair share.
 
 use super::Session;
 use crate::connection::invalidator::Invalidator;
@@ -14,7 +14,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// The state of a connection as a client of its tenant.
 #[derive(Default)]
 pub(super) struct Tenancy {
-    /// The time at which the next command, which waits for the `Quota`, asks it again.
+    /// The time at which the next command, which had to wait, is considered again.
     pub(super) retry: Option<Instant>,
     /// Whether a command about data has started since the tenant was last noted as active.
     pub(super) has_used_data: bool,
@@ -24,7 +24,12 @@ impl Tenancy {
     /// Returns `true` if the command `spec` must wait for the tenant of `node`, and then blocks the connection.
     #[inline]
     pub(super) fn postpones(&mut self, node: &Node, spec: &Spec) -> bool {
-        self.retry = node.quota.delays(spec).then(|| Instant::now() + RETRY_INTERVAL);
+        let pause = node
+            .workload
+            .paused_until(std::time::Instant::now)
+            .filter(|_| spec.is_about_data());
+        let eviction = || node.quota.delays(spec).then(|| Instant::now() + RETRY_INTERVAL);
+        self.retry = pause.map(Instant::from_std).or_else(eviction);
         self.retry.is_some()
     }
 }
@@ -66,6 +71,11 @@ impl Session {
                 .connections
                 .fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// Records that the connection yields its thread with commands left.
+    pub(in crate::connection) fn note_yield(&self) {
+        self.node.workload.note_delay();
     }
 
     /// Records for the other tenants that this one is active at the time `now`, if the client has used data.
