@@ -250,7 +250,7 @@ impl Restore {
         let found = target_keys::first(&self.cluster, &target, self.settings.limits).await?;
         self.is_target_empty = found.is_none();
         match found.filter(|_| !self.settings.replaces) {
-            Some(key) => Err(not_empty(&example(&key))),
+            Some(key) => Err(has_key(&key)),
             None => Ok(()),
         }
     }
@@ -593,6 +593,19 @@ fn example(stored: &[u8]) -> String {
         database::HIDDEN => format!("such as the libraries of functions{owner}"),
         number => format!("such as `{}` in database {number}{owner}", key.escape_ascii()),
     }
+}
+
+/// Returns the error for a target that has the `stored` key.
+fn has_key(stored: &[u8]) -> Error {
+    let error = not_empty(&example(stored));
+    if database::split(stored).0.tenant() == database::TenantId::DEFAULT {
+        return error;
+    }
+    // `--replace` alone would delete the keys of every tenant in the backup.
+    error.with_hint(
+        "nothing was changed; select one tenant with --tenant, and use --replace to delete its keys, or --as to \
+         restore beside it",
+    )
 }
 
 fn not_empty(detail: &str) -> Error {
