@@ -72,7 +72,7 @@ pub(super) struct RestoreArguments {
     /// Restore the keys of --prefix under this prefix instead, or without --prefix, into the tenant with this name.
     ///
     /// A new tenant gets the settings of the original, a new password, and none of its users.
-    #[arg(long = "as", value_name = "PREFIX|TENANT", requires = "renamed")]
+    #[arg(long = "as", value_name = "PREFIX", requires = "renamed")]
     new_name: Option<String>,
     /// Delete all keys that the target has, including those that the backup lacks.
     ///
