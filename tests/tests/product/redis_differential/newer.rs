@@ -17,7 +17,8 @@ fn commands(script: &str) -> impl Iterator<Item = Words> {
 /// Sends `script` to `program` and to Flotilla in both protocols, and compares the replies.
 fn compare(program: &str, script: &str) {
     let redis = Redis::of(program);
-    let ours = TestedGateway::start();
+    // A tenant may not create users.
+    let ours = TestedGateway::start_as(seed() % 2 == 1 && !script.contains("ACL SETUSER"));
     for protocol in ["2", "3"] {
         let mut pair = Pair::connect(&redis, &ours);
         pair.both(&[words(&["FLUSHALL"]), words(&["HELLO", protocol])]);

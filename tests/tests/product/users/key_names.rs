@@ -34,7 +34,7 @@ fn the_page_without_a_login_shows_what_a_redis_client_without_one_may_read() {
         admin.ok(&format!("user set default --rules '{rules}'"));
         for (path, field) in [
             ("space", "databases"),
-            ("requests", "hash"),
+            ("top", "\"kind\":\"key\""),
             ("ranges", "start"),
             ("heat", "start"),
         ] {
