@@ -35,7 +35,7 @@ fn bad_input_changes_nothing_and_shows_no_password() {
         &format!("user a on\nuser app >{PLANTED}\n"),
     );
     file(&cluster, "empty.acl", "# nothing\n");
-    let many = (0..2000).map(|number| format!("user u{number} on >{PLANTED}\n"));
+    let many = (0..40_000).map(|number| format!("user u{number} on >{PLANTED}\n"));
     file(&cluster, "many.acl", &many.collect::<String>());
     for (line, code, part) in [
         ("user add b --rules '+get +nosuch'", 2, "`+nosuch`"),
@@ -60,7 +60,7 @@ fn bad_input_changes_nothing_and_shows_no_password() {
         ("user import {}/bad.acl", 2, "line 2: the rule `+nosuch`"),
         ("user import {}/clash.acl", 4, "line 2: the user app exists"),
         ("user import {}/empty.acl", 2, "no line"),
-        ("user import {}/many.acl", 2, "would take more than"),
+        ("user import {}/many.acl", 1, "too large"),
         ("cert revoke {}/node-1.crt", 4, "a new certificate"),
         ("cert revoke {}/ca.crt", 4, "replace the CA"),
         ("cert revoke {}/client.key", 2, "no certificate"),
@@ -71,6 +71,21 @@ fn bad_input_changes_nothing_and_shows_no_password() {
         let error = cli.fails(&line.replace("{}", &dir.to_string()), code, part);
         assert!(!error.contains(&PLANTED[..15]), "{line}: {error}");
     }
+    assert_eq!(cli.item("access status")["version"], before);
+
+    // One request cannot fill the table, so it takes several imports to reach its limit.
+    let import = |batch: u32| {
+        let pattern = "k".repeat(200);
+        let users = (0..3500).map(|number| format!("user u{batch}-{number} on >{PLANTED} ~{pattern}\n"));
+        format!(
+            "user import {}",
+            file(&cluster, "batch.acl", &users.collect::<String>())
+        )
+    };
+    let refused = (0..9).find(|batch| !cli.output(&import(*batch)).status.success());
+    let before = cli.item("access status")["version"].take();
+    let error = cli.fails(&import(refused.expect("a full table")), 2, "would take more than");
+    assert!(!error.contains(&PLANTED[..15]), "{error}");
     assert_eq!(cli.item("access status")["version"], before);
     login(cli.node, "app", PLANTED).unwrap();
     assert!(!text(&std::fs::read(&cli.node.log).unwrap()).contains(PLANTED));
